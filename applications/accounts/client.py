@@ -1,13 +1,12 @@
-"""Accounts: a function for each operation, and questions. Sums are whole minor units of a currency
-(`formats/money.py`).
+"""The accounts SDK, with one function for each operation. Amounts are integer minor units (`formats/money.py`).
 
     dollars = await accounts.currency(session, "USD")
     await accounts.transfer(session, dollars.id, [Part(linden, 120_50, None)])
     vouchers, _ = await accounts.give(session, dollars.id, [40_00] * 5, until_ms)
 
-What the ledger would refuse is found before anything is sent: a refused transaction stands in the chain for good.
-`keep` is given what was signed before it leaves, as `Session.submit` has it: after a lost answer
-`session.submit_again` says what became of it, and nobody pays twice.
+Each function does a dry run before it submits, because a rejected transaction stays on the chain permanently. As in
+`Session.submit`, `keep` receives the signed transaction before it is sent. If the response is lost,
+`session.submit_again` reports the outcome without paying twice.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ from consilium.formats import money
 from consilium.ledger.api import VALIDITY_MAX_MS, Transaction, Verified, codec
 
 VOUCHERS_MAX: Final = 200
-"""That are made at once: they fit into one transaction."""
+"""The maximum number of vouchers in one batch, so that they fit in one transaction."""
 RELEASED_MAX: Final = 100
 
 Keep = Callable[[Verified[Transaction]], Awaitable[None]]
@@ -54,13 +53,22 @@ _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 
 
 async def open(session: Session, code: str, limit: int, *, digits: int | None = None) -> Committed:
-    """Open a currency, as an institution with the role issuer, which stands for it; or say another limit."""
+    """Open a currency that the caller backs, or change its limit. The caller needs the issuer role.
+
+    Args:
+        code: The ISO 4217 code.
+        limit: The maximum amount in circulation, in minor units.
+        digits: The number of decimal places. Defaults to that of ISO 4217.
+
+    Raises:
+        Refused: `accounts.limit_reached` if more than `limit` is already in circulation.
+    """
     found = money.digits_of(code) if digits is None else digits
     return await _submit(session, [("accounts.open", contract.Open(found, code, limit))])
 
 
 async def start(session: Session, name: str, until_ms: int) -> Committed:
-    """Start a programme with an account of its own, or give it another end. Its id is `contract.programme_of`."""
+    """Start a programme with its own account, or change its end time. `contract.programme_of` gives its id."""
     return await _submit(session, [("accounts.start", contract.Start(name, until_ms))])
 
 
@@ -72,8 +80,16 @@ async def transfer(
     source: bytes | None = None,
     keep: Keep | None = None,
 ) -> Committed:
-    """Pay: all receivers get their part, or none does. `source` is the programme that pays, if one does."""
-    require_at_most(parts, contract.PARTS_MAX, "parts", "pay the others after them")
+    """Pay one or more receivers atomically.
+
+    Args:
+        parts: The receivers and their amounts.
+        source: The paying programme. Defaults to the caller's own account.
+
+    Raises:
+        Refused: `accounts.not_enough`, `accounts.no_account`.
+    """
+    require_at_most(parts, contract.PARTS_MAX, "parts", "pay the rest in a second transfer")
     body = contract.Transfer(currency, source or session.identity, list(parts))
     return await _submit(session, [("accounts.transfer", body)], keep)
 
@@ -91,8 +107,16 @@ async def hold(
     identifier: bytes | None = None,
     keep: Keep | None = None,
 ) -> tuple[bytes, Committed]:
-    """Set money aside for somebody, until the rule lets it go on. What is left at the end comes back. Returns the
-    hold's id too."""
+    """Reserve money for a receiver. Whatever remains at `until_ms` can be refunded.
+
+    Args:
+        rule: Who or what authorises the payout.
+        fact: The attestation to wait for, if `rule` is "fact".
+        source: The paying programme. Defaults to the caller's own account.
+
+    Returns:
+        The hold's id and the committed transaction.
+    """
     made = identifier or new_id()
     body = contract.Hold(made, currency, source or session.identity, amount, rule, to, None, fact, until_ms)
     return made, await _submit(session, [("accounts.hold", body)], keep)
@@ -109,13 +133,18 @@ async def give(
     is_there: bool = True,
     keep: Keep | None = None,
 ) -> tuple[list[Voucher], Committed]:
-    """Make a voucher of each amount, all of them or none. Hand the codes to people: whoever has one has the money.
+    """Atomically issue one bearer voucher for each amount.
 
-    In the chain they stand in the order of their ids, which tells nothing of who gets which. `vouchers` are new ones
-    that were kept before they were paid for. Say that the money is not there yet where the act before it brings it, in
-    the same transaction: then nothing is tried before.
+    The vouchers appear on the chain sorted by id, so their order reveals nothing about the recipients.
+
+    Args:
+        vouchers: New, unfunded vouchers that the caller has already saved. By default they are generated.
+        is_there: Pass False to skip the dry run if an earlier operation in the same transaction provides the money.
+
+    Returns:
+        The vouchers and the committed transaction.
     """
-    require_at_most(amounts, VOUCHERS_MAX, "vouchers", "make the others after them")
+    require_at_most(amounts, VOUCHERS_MAX, "vouchers", "issue the rest in a second batch")
     made = list(vouchers) or [voucher.new() for _ in amounts]
     holds = [
         contract.Hold(
@@ -144,9 +173,17 @@ async def take(
     is_seen: bool = True,
     keep: Keep | None = None,
 ) -> Committed:
-    """Take held money, or let it go on, as whoever its rule lets; with a voucher, as the institution that is shown it.
-    All that waits for nobody else, unless it says how much. `proof` names the payment for an application that relies
-    on it; `is_seen` is as for `collect`."""
+    """Pay out a hold, as the party that its rule authorises, or redeem a voucher for the caller's institution.
+
+    Args:
+        held: A hold's id or a voucher.
+        amount: The amount in minor units. Defaults to everything that is not pledged.
+        proof: A payment reference that another application can rely on.
+        is_seen: See `collect`.
+
+    Raises:
+        Refused: `accounts.unknown_hold`, `accounts.hold_over`, `accounts.not_yours_to_take`.
+    """
     identifier = held.hold if isinstance(held, Voucher) else held
     if amount is None:
         found = await session.state(contract.HOLDS, identifier)
@@ -167,8 +204,8 @@ async def take(
 
 
 async def release(session: Session, *held: bytes, keep: Keep | None = None) -> Committed:
-    """Let held money go back: as its receiver, or as anybody once the hold is over."""
-    require_at_most(held, RELEASED_MAX, "holds", "release the others after them")
+    """Refund holds to their payers. The receiver can do this at any time, and any member can after expiry."""
+    require_at_most(held, RELEASED_MAX, "holds", "release the rest in a second call")
     return await _submit(session, [("accounts.release", contract.Release(one)) for one in held], keep)
 
 
@@ -182,8 +219,11 @@ async def pledge(
     *,
     keep: Keep | None = None,
 ) -> Committed:
-    """Let some of a voucher wait for somebody, who gets it once there is the fact; what nobody took until then is the
-    voucher's again. As the institution that is shown the voucher: people at home sign `home.pledge`."""
+    """Pledge part of a voucher to `to`, who can collect it once `fact` is attested and before `until_ms`.
+
+    An uncollected pledge returns to the voucher. The institution to which the voucher is presented calls this
+    function. A voucher holder without an account signs with `voucher_holder.pledge`.
+    """
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     signed = voucher_holder.pledge(held, session.chain_id, to, amount, fact, until_ms, soon)
     return await _submit(session, [("accounts.pledge", signed.body)], keep)
@@ -192,23 +232,38 @@ async def pledge(
 async def collect(
     session: Session, held: bytes, subject: bytes, *, is_seen: bool = True, keep: Keep | None = None
 ) -> Committed:
-    """Take what of a voucher waits for the session's institution and this thing, with the fact about it. Say that the
-    fact is not seen yet where the act before it makes it, in the same transaction: then nothing is tried before."""
+    """Collect the part of a voucher that is pledged to the caller for `subject`, consuming the awaited attestation.
+
+    Args:
+        held: The id of the voucher's hold.
+        is_seen: Pass False to skip the dry run if an earlier operation in the same transaction makes the
+            attestation.
+
+    Raises:
+        Refused: `accounts.not_pledged`, `accounts.unseen`.
+    """
     body = contract.Collect(held, subject)
     return await _submit(session, [("accounts.collect", body)], keep, is_tried=is_seen)
 
 
 async def waive(session: Session, held: bytes, subject: bytes, *, keep: Keep | None = None) -> Committed:
-    """Give up what waits there: it is the voucher's again at once."""
+    """Waive the caller's pledge for `subject`. The amount returns to the voucher immediately."""
     return await _submit(session, [("accounts.waive", contract.Waive(held, subject))], keep)
 
 
 async def bind(
     session: Session, name: str, until_ms: int, *, fact: str, places: Sequence[bytes], lifetime_ms: int
 ) -> Committed:
-    """Begin a programme whose money people earn by facts of a kind, and spend at these places; or give it further
-    places, a later end, and another lifetime for new vouchers."""
-    require_at_most(places, contract.PLACES_MAX, "places", "begin another programme for the others")
+    """Start a restricted programme that pays out only as earned vouchers, or extend one.
+
+    A repeated call can add places, postpone the end, and change the lifetime of new vouchers.
+
+    Args:
+        fact: The kind of attestation that earns a voucher.
+        places: The institutions that accept the vouchers.
+        lifetime_ms: How long each voucher is valid.
+    """
+    require_at_most(places, contract.PLACES_MAX, "places", "start another programme for the rest")
     body = contract.Bind(name, until_ms, fact, list(dict.fromkeys(places)), lifetime_ms)
     return await _submit(session, [("accounts.bind", body)])
 
@@ -222,8 +277,10 @@ async def grant(
     *,
     keep: Keep | None = None,
 ) -> Committed:
-    """Make a new voucher of a programme's money, where the session's institution has made the fact that somebody earned
-    it. People at home sign `home.grant`."""
+    """Fund a new voucher from a programme, after the caller's institution has attested that it was earned.
+
+    A voucher holder without an account signs with `voucher_holder.grant`.
+    """
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     signed = voucher_holder.grant(earned, session.chain_id, programme, currency, amount, soon)
     return await _submit(session, [("accounts.grant", signed.body)], keep)

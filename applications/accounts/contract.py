@@ -1,21 +1,21 @@
-"""Accounts of institutions and of their programmes, in whole minor units of a currency for which its issuer stands.
+"""Accounts: balances of institutions and their programmes, in integer minor units of a currency that an issuer backs.
 
-Money begins with the issuer. What it pays out is *out*, and what comes back to it is not any more; at any moment all
-balances and holds together are what is out. Whatever moves money ends in `_book`, which takes changes that add up to
-zero and nothing else.
+Money originates with the issuer. Payments from the issuer put it into circulation (`out`), and payments to the
+issuer take it out. The sum of all balances and holds always equals the amount in circulation. Every movement goes
+through `_book`, which accepts only changes that add up to zero.
 
-A *hold* is money that left a balance and has not arrived. Its rule says on whose word it goes on: the payer's, the
-receiver's, that of a fact that another application makes, or that of a key. What is left at its end goes back. Held on
-the word of a key, it is a voucher: people have no account, which would show whom they pay month by month.
+A *hold* is money in escrow. Its rule says what authorises the payout: the payer, the receiver, an attestation
+(*fact*) from another application, or a key. The remainder is refunded after expiry. A hold controlled by a key is a
+*voucher*. Individuals use vouchers because an account would reveal whom they pay over time.
 
-Some of a voucher can be *pledged*: it waits for a receiver until that one has a fact, or until the pledge is over. Then
-it is the voucher's again by itself: what is over is read as over, and nobody has to sweep.
+Part of a voucher can be *pledged*: it is reserved until the receiver has the awaited attestation or the pledge
+expires. Expired pledges are ignored when they are read, so they need no clean-up.
 
-A programme can be *bound* when it begins. Its money leaves as vouchers alone, which people earn by facts of one kind
-and spend at the places that it named.
+A programme can be *bound* (restricted) when it starts. It then pays out only as vouchers, which are earned through
+attestations of one kind and spent at the institutions that it lists.
 
-An account counts its entries, the issuer's too, and every entry is an event with its number: a statement that lacks one
-shows it.
+Every account, including the issuer's, numbers its entries and emits each one as an event, so a gap in a statement
+is detectable.
 """
 
 from __future__ import annotations
@@ -53,58 +53,59 @@ PARTS_MAX: Final = 64
 DIGITS_MAX: Final = 4
 NAME_CHARS_MAX: Final = 64
 CURRENCIES_MAX: Final = 256
-"""Of all issuers together."""
+"""The maximum number of currencies across all issuers."""
 CODES_MAX: Final = 16
-"""Currencies of one issuer."""
+"""The maximum number of currencies for one issuer."""
 PROGRAMMES_MAX: Final = 128
-"""Of one institution."""
+"""The maximum number of programmes for one institution."""
 LIFETIME_MS_MAX: Final = 10 * 366 * DAY_MS
 LISTED_MS: Final = 366 * DAY_MS
-"""After its end, so long a programme stands in the list of its institution: something may be left in it."""
+"""How long an ended programme stays in its institution's list, because it may still have a balance."""
 PAID_MS: Final = 30 * DAY_MS
-"""So long an application can rely on a payment."""
+"""How long another application can rely on the attestation of a payment."""
 PLEDGES_MAX: Final = 8
-"""Of one voucher, at a time."""
+"""The maximum number of active pledges on one voucher."""
 PLACES_MAX: Final = 128
-"""Where the vouchers of one programme are taken."""
+"""The maximum number of institutions that accept one programme's vouchers."""
 PLACES_TOLD: Final = 4
-"""So many of them are named to whoever shows a voucher elsewhere."""
+"""How many accepting institutions the error names if a voucher is presented elsewhere."""
 PART_WEIGHT: Final = 60
-"""Looking at who gets a part of a transfer, and two entries."""
+"""The execution cost of one part of a transfer: a receiver look-up and two entries."""
 PLACE_WEIGHT: Final = 10
-"""Looking at an institution that takes vouchers."""
+"""The execution cost of checking one institution that accepts vouchers."""
 
 _CURRENCY: Final = Tag("consilium/currency/1")
 
-MONEY: Final = fields.Why("a sum between institutions: every node checks that nothing appears or vanishes")
-CURRENCY: Final = fields.Why("whose money it is: its issuer answers for it")
-ENTRY: Final = fields.Why("numbers the entries of an account: a missing one must be seen")
-AWAITED: Final = fields.Why("which fact the money waits for: every node checks that it came")
+MONEY: Final = fields.Why("an amount between institutions: every node checks that money is conserved")
+CURRENCY: Final = fields.Why("identifies the currency and the issuer that backs it")
+ENTRY: Final = fields.Why("numbers an account's entries so that a gap is detectable")
+AWAITED: Final = fields.Why("the attestation that unlocks the money: every node checks that it exists")
 
 Amount = Annotated[int, msgspec.Meta(ge=1, le=AMOUNT_MAX), MONEY]
 Balance = Annotated[int, msgspec.Meta(ge=0, le=AMOUNT_MAX), MONEY]
 Code = Annotated[str, msgspec.Meta(min_length=3, max_length=3, pattern=r"^[A-Z]{3}\Z"), CURRENCY]
 Digits = Annotated[int, msgspec.Meta(ge=0, le=DIGITS_MAX), CURRENCY]
 Currency = Annotated[codec.Bytes16, CURRENCY]
-Holder = Annotated[codec.Bytes16, fields.Why("an institution or a programme: people have no account")]
+Holder = Annotated[codec.Bytes16, fields.Why("an institution or a programme: individuals have no accounts")]
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX), fields.PUBLISHED]
 FactName = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX), AWAITED]
 Places = Annotated[
     list[codec.Bytes16],
     msgspec.Meta(min_length=1, max_length=PLACES_MAX),
-    fields.Why("which institutions take the programme's vouchers: every node refuses them elsewhere"),
+    fields.Why("the institutions that accept the programme's vouchers: every node rejects them elsewhere"),
 ]
 Lifetime = Annotated[int, msgspec.Meta(ge=DAY_MS, le=LIFETIME_MS_MAX), fields.PERIOD]
 Rule = Literal["fact", "key", "payer", "receiver"]
-"""On whose word held money goes on."""
+"""What authorises the payout of a hold."""
 
 
-# --- bodies ---------------------------------------------------------------------------------------------------------
+# --- operation bodies -------------------------------------------------------------------------------------------------
 
 
 class Open(codec.Wire, frozen=True):
-    """`accounts.open`: by an institution with the role `issuer`, a currency for which it stands: how many digits its
-    minor unit has, and its code of ISO 4217. At most `limit` is out at a time; said again, with another limit."""
+    """`accounts.open`: an institution with the `issuer` role opens a currency, giving its ISO 4217 code and decimal
+    places. At most `limit` can be in circulation. Repeating the operation changes the limit.
+    """
 
     digits: Digits
     code: Code
@@ -112,15 +113,18 @@ class Open(codec.Wire, frozen=True):
 
 
 class Start(codec.Wire, frozen=True):
-    """`accounts.start`: by an institution, a programme with an account and an end: then what is left can only go back
-    to the institution. Its id follows from both (`programme_of`). Said again, with another end."""
+    """`accounts.start`: an institution starts a programme with its own account.
+
+    After `until_ms`, the balance can only return to the institution. The id is derived from the owner and the name
+    (`programme_of`). Repeating the operation changes the end time.
+    """
 
     name: Name
     until_ms: fields.Instant
 
 
 class Part(codec.Wire, frozen=True):
-    """What one receiver gets. `proof` names the payment for an application that relies on it."""
+    """One receiver's share of a transfer. `proof` is a payment reference that another application can rely on."""
 
     to: Holder
     amount: Amount
@@ -128,7 +132,7 @@ class Part(codec.Wire, frozen=True):
 
 
 class Transfer(codec.Wire, frozen=True):
-    """`accounts.transfer`: by the institution whose account `source` is. All receivers get their part, or none does."""
+    """`accounts.transfer`: the institution that owns `source` pays all of the receivers atomically."""
 
     currency: Currency
     source: Holder
@@ -136,8 +140,10 @@ class Transfer(codec.Wire, frozen=True):
 
 
 class Awaited(codec.Wire, frozen=True):
-    """A fact for which held money waits: its kind, who makes it, and what it is about. Unless that is the receiver, it
-    is made for the receiver (`facts.meant_for`)."""
+    """The attestation that unlocks a hold: its kind, its maker and its subject.
+
+    If the maker is not the receiver, the attestation must be addressed to the receiver (`facts.meant_for`).
+    """
 
     name: FactName
     maker: fields.Who
@@ -145,9 +151,10 @@ class Awaited(codec.Wire, frozen=True):
 
 
 class Hold(codec.Wire, frozen=True):
-    """`accounts.hold`: by the institution whose account `source` is. The money is for `to`, or for whom `key` names.
-    Before `until_ms` only the receiver gives it back. With a fact that the receiver makes, others can rely on it
-    (`PLEDGED` in `kernel.payments`)."""
+    """`accounts.hold`: the institution that owns `source` reserves money for `to`, or for the receiver that `key`
+    later names. Before `until_ms`, only the receiver can refund it. If the receiver makes the awaited attestation,
+    other applications can rely on the hold (`PLEDGED` in `kernel.payments`).
+    """
 
     hold: fields.Id
     currency: Currency
@@ -161,8 +168,11 @@ class Hold(codec.Wire, frozen=True):
 
 
 class Take(codec.Wire, frozen=True):
-    """`accounts.take`: by whoever the hold's rule lets, before its end. So much goes to the receiver, and the rest
-    stays held. With a fact all of it goes; with a key it goes to the institution that hands in its word."""
+    """`accounts.take`: the party that the hold's rule authorises pays `amount` to the receiver before expiry.
+
+    The rest stays held. A hold that awaits an attestation is paid in full. A voucher pays the institution that
+    submits its signature.
+    """
 
     hold: fields.Id
     amount: Amount
@@ -171,15 +181,19 @@ class Take(codec.Wire, frozen=True):
 
 
 class Release(codec.Wire, frozen=True):
-    """`accounts.release`: by the receiver, or once the hold is over by anybody: what is left goes back."""
+    """`accounts.release`: refund the remainder of a hold.
+
+    The receiver can do this at any time, and any member can after expiry.
+    """
 
     hold: fields.Id
 
 
 class Pledge(codec.Wire, frozen=True):
-    """`accounts.pledge`: by whoever has a voucher, handed in by any member: so much of it waits for `to`, who gets it
-    once there is the fact. At `until_ms` it is the voucher's again. Others can rely on it, as on a hold of the
-    receiver's. Said again meanwhile, it changes nothing."""
+    """`accounts.pledge`: the bearer reserves part of a voucher for `to`, who can collect it once the attestation
+    exists. Any member can relay the operation. At `until_ms` the amount returns to the voucher. Other applications can
+    rely on the pledge as on a hold. Repeating an active pledge has no effect.
+    """
 
     hold: fields.Id
     to: Holder
@@ -190,23 +204,25 @@ class Pledge(codec.Wire, frozen=True):
 
 
 class Collect(codec.Wire, frozen=True):
-    """`accounts.collect`: by the receiver of what is pledged, before its end, with the fact about `subject`."""
+    """`accounts.collect`: the receiver collects a pledge before it expires, consuming the attestation about `subject`."""
 
     hold: fields.Id
     subject: fields.Id
 
 
 class Waive(codec.Wire, frozen=True):
-    """`accounts.waive`: by the receiver of what is pledged: it is the voucher's again at once."""
+    """`accounts.waive`: the receiver gives up a pledge, and the amount returns to the voucher immediately."""
 
     hold: fields.Id
     subject: fields.Id
 
 
 class Bind(codec.Wire, frozen=True):
-    """`accounts.bind`: by an institution, a programme whose money leaves only as vouchers: whoever has a fact of the
-    kind `fact` earns one. It is taken at `places` alone, for `lifetime_ms` and to the end of that day (UTC). Said
-    again, with further places, but not the institution itself, a later end, or another lifetime for new vouchers."""
+    """`accounts.bind`: an institution starts a programme that pays out only as vouchers, each earned by an attestation
+    of the kind `fact`. A voucher is accepted only at `places`, for `lifetime_ms` rounded up to the end of the day
+    (UTC). Repeating the operation can add places (but not the institution itself), postpone the end, or change the
+    lifetime of new vouchers.
+    """
 
     name: Name
     until_ms: fields.Instant
@@ -216,8 +232,10 @@ class Bind(codec.Wire, frozen=True):
 
 
 class Grant(codec.Wire, frozen=True):
-    """`accounts.grant`: by anybody, before the programme's end, once there is the fact in its name that somebody earned
-    it. So much of its money becomes a voucher, on the word of `key`, which signs this."""
+    """`accounts.grant`: fund a voucher from a programme before it ends, consuming the attestation, made in the
+    programme's name, that the voucher was earned. `key` controls the voucher and signs this operation. Any member can
+    submit it.
+    """
 
     programme: Holder
     currency: Currency
@@ -231,7 +249,7 @@ class Grant(codec.Wire, frozen=True):
 
 
 class Issued(codec.Wire, frozen=True):
-    """A currency. `out` is what its issuer owes to all who have some, after so many entries."""
+    """A currency. `out` is the amount in circulation, which the issuer owes. `entries` counts the issuer's entries."""
 
     issuer: fields.Who
     code: Code
@@ -242,20 +260,20 @@ class Issued(codec.Wire, frozen=True):
 
 
 class Listed(codec.Wire, frozen=True):
-    """A currency in the list of all: its id follows from this (`currency_of`)."""
+    """An entry in the index of currencies. `currency_of` derives the currency's id from it."""
 
     issuer: fields.Who
     code: Code
 
 
 class Currencies(codec.Wire, frozen=True):
-    """All that were opened, oldest first: who has to find one must not search."""
+    """The index of all currencies, oldest first, so that clients do not have to search for them."""
 
     listed: Annotated[list[Listed], msgspec.Meta(max_length=CURRENCIES_MAX), fields.PARTS]
 
 
 class Programme(codec.Wire, frozen=True):
-    """A programme of an institution."""
+    """A programme: a named budget that belongs to an institution and has its own accounts."""
 
     owner: fields.Who
     name: Name
@@ -263,14 +281,14 @@ class Programme(codec.Wire, frozen=True):
 
 
 class Account(codec.Wire, frozen=True):
-    """What a holder has of a currency, which are the key, after so many entries."""
+    """An account's balance and number of entries, keyed by currency and holder."""
 
     balance: Balance
     entries: Annotated[codec.Uint, ENTRY]
 
 
 class Bound(codec.Wire, frozen=True):
-    """How people earn a programme's money, and where they spend it."""
+    """The terms of a restricted programme: how its vouchers are earned, where they are accepted and for how long."""
 
     fact: FactName
     places: Places
@@ -278,7 +296,7 @@ class Bound(codec.Wire, frozen=True):
 
 
 class Pledged(codec.Wire, frozen=True):
-    """So much of a voucher waits for somebody, until then."""
+    """An amount that is reserved for a receiver until an attestation is made or `until_ms` passes."""
 
     to: Holder
     amount: Amount
@@ -287,7 +305,7 @@ class Pledged(codec.Wire, frozen=True):
 
 
 class Held(codec.Wire, frozen=True):
-    """A hold, with what is left of it, and what of that is pledged or was."""
+    """A hold, with its remaining amount and its pledges, some of which may have expired."""
 
     currency: Currency
     source: Holder
@@ -301,9 +319,11 @@ class Held(codec.Wire, frozen=True):
 
 
 class Booked(codec.Wire, frozen=True):
-    """The data of `accounts.booked`: an entry of an account, its number, and the balance before and after it; of the
-    currency's issuer, what is out. `other` is whom it came from or went to, or None for whom a key names. `hold` is the
-    hold, if there is one, from which it may have come `back`; `proof` is the payment's name."""
+    """The data of `accounts.booked`: a numbered account entry with the balance before and after it.
+
+    For the issuer, the balance is the amount in circulation. `other` is the counterparty, or None for a voucher.
+    `hold` is the related hold, if any, and `back` marks a refund from it. `proof` is the payment reference.
+    """
 
     currency: Currency
     holder: Holder
@@ -317,134 +337,150 @@ class Booked(codec.Wire, frozen=True):
 
 
 class HoldChanged(codec.Wire, frozen=True):
-    """The data of `accounts.held`: so much is left of a hold."""
+    """The data of `accounts.held`: the amount that remains in a hold."""
 
     hold: fields.Id
     left: Balance
 
 
-# --- refusals -------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 BAD_HOLD: Final = Refusal(
     "accounts.bad_hold",
-    "The hold's rule does not fit who gets the money, or it ends in the past or too far ahead.",
-    "Name a receiver; for a rule with a key or a fact, that too. A hold lasts ten years at most.",
+    "The hold's rule does not match its receiver, key or event, or its expiry is in the past or too far "
+    "ahead.",
+    "Give the receiver, key or event that the rule requires. A hold can last at most ten years.",
 )
 HOLD_OVER: Final = Refusal(
-    "accounts.hold_over", "The hold is over.", "What is left goes back: `consilium accounts release`."
+    "accounts.hold_over", "The hold has expired.", "Refund the remainder with `consilium accounts release`."
 )
 HOLD_STANDS: Final = Refusal(
     "accounts.hold_stands",
-    "The hold is not over, and only its receiver can give it back before.",
-    "Wait for its end, or ask the receiver.",
+    "The hold has not expired, so only its receiver can refund it.",
+    "Wait until it expires, or ask the receiver to release it.",
 )
 HOLD_TAKEN: Final = Refusal(
     "accounts.hold_taken",
-    "A hold has this id already.",
-    "Look at it: it may be this very one. Else draw another id.",
+    "A hold with this id already exists.",
+    "Check whether it is the hold that you meant to create. If not, use a new id.",
 )
 LIMIT_REACHED: Final = Refusal(
     "accounts.limit_reached",
-    "The issuer would stand for more of its currency than it said.",
+    "The amount in circulation would exceed the issuer's limit for this currency.",
     "Ask the issuer to raise its limit (`consilium accounts open`).",
 )
 MORE_THAN_HELD: Final = Refusal(
-    "accounts.more_than_held", "Less than that is left of the hold.", "Take what is left."
+    "accounts.more_than_held",
+    "The amount does not match what is available in the hold.",
+    "Take the available amount, which the message shows.",
 )
 NO_ACCOUNT: Final = Refusal(
     "accounts.no_account",
-    "Only institutions that are members, and programmes that have not ended, get money.",
-    "Name one of these. People get vouchers: `consilium accounts give`.",
+    "Only member institutions and programmes that have not ended can receive money.",
+    "Choose one of these. To pay an individual, issue a voucher with `consilium accounts give`.",
 )
 NOT_A_PLACE: Final = Refusal(
     "accounts.not_a_place",
-    "The voucher was earned, and its programme named other institutions that take it.",
-    "Show it at one of these: `consilium accounts show` lists them.",
+    "The programme that issued this voucher does not allow it to be redeemed at this institution.",
+    "Present it at an institution that `consilium accounts show` lists.",
 )
 NOT_ENOUGH: Final = Refusal(
-    "accounts.not_enough", "The account has less than that.", "The message says how much there is."
+    "accounts.not_enough",
+    "The account has insufficient funds.",
+    "Pay no more than the balance that the message shows, or add funds first.",
 )
 NOT_PLEDGED: Final = Refusal(
     "accounts.not_pledged",
-    "Nothing of this voucher waits for you and this thing, or not any more.",
-    "Look at what waits for you: `consilium accounts holds`.",
+    "There is no active pledge to you for this subject.",
+    "List your pledges with `consilium accounts holds`.",
 )
 NOT_THE_HOLDER: Final = Refusal(
-    "accounts.not_the_holder", "The account is another institution's.", "Ask that institution."
+    "accounts.not_the_holder",
+    "The account belongs to another institution.",
+    "Ask that institution to make the payment.",
 )
 NOT_YOURS_TO_TAKE: Final = Refusal(
     "accounts.not_yours_to_take",
-    "Somebody else decides when this money goes on.",
-    "Look at it (`consilium accounts holds`): it says on whose word the money goes on.",
+    "You are not authorised to pay out this hold.",
+    "Run `consilium accounts holds` to see who can authorise the payout.",
 )
 PLEDGED_ALREADY: Final = Refusal(
     "accounts.pledged_already",
-    "Money waits for the same thing already, or eight things wait for a part of this voucher.",
-    "Look at it (`consilium accounts holds`): it may be this very one. What is over is free by itself.",
+    "Money is already pledged for this subject, or the voucher already has eight active pledges.",
+    "Check `consilium accounts holds`: your pledge may already exist. Expired pledges are freed "
+    "automatically.",
 )
 PROGRAMME_BOUND: Final = Refusal(
     "accounts.programme_bound",
-    "The programme's money is for people who earn it, and leaves in no other way before the programme's end.",
-    "Pay from another account. What is left at the end goes back to the institution.",
+    "Until this programme ends, its money can only be paid out as earned vouchers.",
+    "Pay from another account. After the programme ends, its balance can be returned to the institution.",
 )
 PROGRAMME_OVER: Final = Refusal(
     "accounts.programme_over",
-    "The programme has ended, or would in the past or too far ahead.",
-    "What is left of it goes back to its institution. A programme lasts ten years at most.",
+    "The programme has ended, or the requested end date is in the past or too far ahead.",
+    "Return the balance of an ended programme to its institution. A programme can last at most ten years.",
 )
 PROMISED: Final = Refusal(
     "accounts.promised",
-    "A programme is bound when it begins, or never; and what a bound one promised, it keeps.",
-    "Name all of its places and the same kind of fact, and no earlier end. For other rules begin another programme.",
+    "A programme can be restricted to earned vouchers only when it starts, and its terms cannot be narrowed "
+    "later.",
+    "Keep all accepting institutions and the same kind of event, and do not bring the end forward. For "
+    "other terms, start a new programme.",
 )
 PROVED_ALREADY: Final = Refusal(
-    "accounts.proved_already", "A payment has this name already.", "Draw another name for each payment."
+    "accounts.proved_already",
+    "A payment with this reference already exists.",
+    "Use a new reference for each payment.",
 )
 TOO_MANY: Final = Refusal(
     "accounts.too_many",
-    "There is no room for another: a network has 256 currencies, an issuer 16, an institution 128 programmes.",
-    "Use one that there is. A programme leaves the list a year after its end.",
+    "A limit has been reached: 256 currencies per network, 16 per issuer, or 128 programmes per institution.",
+    "Use an existing one. A programme stops counting one year after it ends.",
 )
 UNKNOWN_CURRENCY: Final = Refusal(
     "accounts.unknown_currency",
-    "Nobody has opened this currency, or with other digits.",
-    "`consilium accounts currencies` lists those that there are.",
+    "This currency has not been opened, or it has a different number of decimal places.",
+    "List the available currencies with `consilium accounts currencies`.",
 )
 UNKNOWN_HOLD: Final = Refusal(
-    "accounts.unknown_hold", "There is no such hold, or nothing is left of it.", "Look at the statement."
+    "accounts.unknown_hold",
+    "The hold does not exist, or it has been paid out or refunded in full.",
+    "Check the account with `consilium accounts statement`.",
 )
 UNSEEN: Final = Refusal(
-    "accounts.unseen", "What the money waits for has not happened, or served already.", "Wait until it has."
+    "accounts.unseen",
+    "The event that unlocks this money has not been recorded, or it has already been used for a payment.",
+    "Try again after the event is recorded.",
 )
 
 CURRENCIES: Final = application_slot("accounts", "currencies", (ID_BYTES,), Issued, 80)
 LISTED: Final = application_slot("accounts", "listed", (), Currencies, 8 * 1024)
 PROGRAMMES: Final = application_slot("accounts", "programmes", (ID_BYTES,), Programme, 320)
 OWN: Final = ExpiringList("accounts", "own", (ID_BYTES,), PROGRAMMES_MAX, TOO_MANY)
-"""The programmes of an institution."""
+"""The programmes of each institution."""
 BOUND: Final = application_slot("accounts", "bound", (ID_BYTES,), Bound, 4 * 1024)
-"""By programme."""
+"""The terms of restricted programmes, by programme id."""
 ACCOUNTS: Final = application_slot("accounts", "accounts", (ID_BYTES, ID_BYTES), Account, 24)
 HOLDS: Final = application_slot("accounts", "holds", (ID_BYTES,), Held, 3 * 1024 + 512)
 BOOKED: Final = EventKind("accounts.booked", Booked)
 HELD: Final = EventKind("accounts.held", HoldChanged)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries for other modules ----------------------------------------------------------------------------------------
 
 
 def currency_of(issuer: bytes, code: str) -> bytes:
-    """The id of an issuer's currency (16 bytes): there is one of each code."""
+    """Return the 16-byte id of an issuer's currency. An issuer has at most one currency for each code."""
     return bytes(_CURRENCY.digest(issuer, code.encode())[:ID_BYTES])
 
 
 def waiting(held: Held, time_ms: int) -> list[Pledged]:
-    """What of a voucher waits for somebody at that block time. The rest is free."""
+    """Return the voucher's pledges that are active at the given block time."""
     return [one for one in held.pledges if time_ms < one.until_ms]
 
 
 def free(held: Held, time_ms: int) -> int:
-    """How much of a hold nobody else waits for at that block time, in minor units."""
+    """Return the amount of a hold that is not pledged at the given block time, in minor units."""
     return held.amount - sum(one.amount for one in waiting(held, time_ms))
 
 
@@ -459,9 +495,9 @@ def _open(body: Open, context: OperationContext) -> None:
         _list(Listed(context.sender, body.code), context)
         known = Issued(context.sender, body.code, body.digits, 0, 0, 0)
     if known.digits != body.digits:
-        raise UNKNOWN_CURRENCY(f"{body.code} has {known.digits} digits for good")
+        raise UNKNOWN_CURRENCY(f"{body.code} has {known.digits} decimal places, which cannot change")
     if known.out > body.limit:
-        raise LIMIT_REACHED(f"{known.out} are out")
+        raise LIMIT_REACHED(f"{known.out} in circulation")
     CURRENCIES.put(context.state, msgspec.structs.replace(known, limit=body.limit), currency)
 
 
@@ -469,7 +505,7 @@ def _start(body: Start, context: OperationContext) -> None:
     _require_institution(context.sender, context)
     programme = programme_of(context.sender, body.name)
     if BOUND.get(context.state, programme) is not None:
-        raise PROMISED("it is bound")
+        raise PROMISED("the programme is restricted to earned vouchers")
     _begin(context, programme, body.name, body.until_ms)
 
 
@@ -478,7 +514,7 @@ def _transfer(body: Transfer, context: OperationContext) -> None:
     for part in body.parts:
         context.charge(PART_WEIGHT)
         if back_to is not None and part.to != back_to:
-            raise PROGRAMME_OVER("what is left goes back to its institution")
+            raise PROGRAMME_OVER("its balance can only be returned to its institution")
         _require_receiver(part.to, context)
         gone = Change(body.source, -part.amount, part.to, part.proof)
         come = Change(part.to, part.amount, body.source, part.proof)
@@ -488,7 +524,7 @@ def _transfer(body: Transfer, context: OperationContext) -> None:
 
 def _hold(body: Hold, context: OperationContext) -> None:
     if _require_holder(body.source, context) is not None:
-        raise PROGRAMME_OVER("what is left goes back to its institution")
+        raise PROGRAMME_OVER("its balance can only be returned to its institution")
     if HOLDS.get(context.state, body.hold) is not None:
         raise HOLD_TAKEN(body.hold.hex())
     fits = (body.to is None, body.key is None, body.fact is None) == _LEFT_OUT[body.rule]
@@ -512,7 +548,7 @@ def _take(body: Take, context: OperationContext) -> None:
         raise HOLD_OVER(f"it ended at {held.until_ms} ms")
     there = free(held, context.time_ms)
     if body.amount > there:
-        more = f", and {held.amount - there} minor units wait for others" if there < held.amount else ""
+        more = f", and {held.amount - there} minor units are pledged to others" if there < held.amount else ""
         raise MORE_THAN_HELD(f"{there} minor units are left{more}")
     to = _receiver(body, held, context)
     _require_receiver(to, context)
@@ -534,26 +570,28 @@ def _release(body: Release, context: OperationContext) -> None:
 def _pledge(body: Pledge, context: OperationContext) -> None:
     held = _held(body.hold, context)
     if held.key is None:
-        raise NOT_YOURS_TO_TAKE("it is no voucher")
+        raise NOT_YOURS_TO_TAKE("the hold is not a voucher")
     pledged = Pledged(body.to, body.amount, body.fact, body.until_ms)
     if pledged in waiting(held, context.time_ms):
-        return  # somebody handed this in alone, without what relies on it
+        return  # the pledge was already relayed separately from the operation that relies on it
     bare = msgspec.structs.replace(body, act=None)
     carried.require(body.act, "accounts.pledge", bare, held.key, context, once=True)
     if not context.time_ms < body.until_ms <= held.until_ms:
         raise HOLD_OVER(
-            f"the voucher lasts until {held.until_ms} ms, and this would wait until {body.until_ms} ms"
+            f"the voucher is valid until {held.until_ms} ms, but the pledge would last until {body.until_ms} "
+            "ms"
         )
     _require_receiver(body.to, context)
     _require_place(held, body.to, context)
     others, there = waiting(held, context.time_ms), free(held, context.time_ms)
     if len(others) >= PLEDGES_MAX or any(one.fact.subject == body.fact.subject for one in others):
-        raise PLEDGED_ALREADY(f"{len(others)} of {PLEDGES_MAX} parts wait for something")
+        raise PLEDGED_ALREADY(f"{len(others)} of {PLEDGES_MAX} pledges are active")
     if body.amount > there:
         raise MORE_THAN_HELD(f"{there} minor units are free")
     receiver = _owner(body.to, context)
     if not PLEDGED.stands(context.state, context.time_ms, receiver, _promise_of(held.currency, pledged)):
-        _promise(context, held.currency, pledged, receiver)  # else another's money waits for the same
+        # otherwise another pledge has already made this attestation
+        _promise(context, held.currency, pledged, receiver)
     _keep(context, body.hold, msgspec.structs.replace(held, pledges=[*others, pledged]), pledged)
 
 
@@ -577,13 +615,13 @@ def _bind(body: Bind, context: OperationContext) -> None:
     places: list[bytes] = [] if bound is None else bound.places
     if known is not None:
         if bound is None:
-            raise PROMISED("it began without being bound")
+            raise PROMISED("the programme started without a restriction")
         if bound.fact != body.fact or body.until_ms < known.until_ms:
             raise PROMISED(f"with {bound.fact}, until {known.until_ms} ms")
         if any(place not in body.places for place in places):
             raise PROMISED(f"at {len(places)} places")
         if context.sender in body.places and context.sender not in places:
-            raise PROMISED("the institution itself is a place from the beginning, or never")
+            raise PROMISED("the owner cannot be added as an accepting institution later")
     for place in body.places:
         context.charge(PLACE_WEIGHT)
         if place not in places:
@@ -596,7 +634,7 @@ def _grant(body: Grant, context: OperationContext) -> None:
     programme = PROGRAMMES.get(context.state, body.programme)
     bound = BOUND.get(context.state, body.programme)
     if programme is None or bound is None:
-        raise NOT_THE_HOLDER("nobody earns money there")
+        raise NOT_THE_HOLDER("the programme does not issue earned vouchers")
     if context.time_ms >= programme.until_ms:
         raise PROGRAMME_OVER(f"it ended at {programme.until_ms} ms")
     bare = msgspec.structs.replace(body, act=None)
@@ -613,7 +651,7 @@ def _grant(body: Grant, context: OperationContext) -> None:
     _keep(context, body.voucher, held)
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 _LEFT_OUT: Final[dict[str, tuple[bool, bool, bool]]] = {
     "fact": (False, True, False),
@@ -621,11 +659,11 @@ _LEFT_OUT: Final[dict[str, tuple[bool, bool, bool]]] = {
     "payer": (False, True, True),
     "receiver": (False, True, True),
 }
-"""Whether `to`, `key` and `fact` are left out, for each rule."""
+"""For each rule, whether `to`, `key` and `fact` must be None."""
 
 
 class Change(NamedTuple):
-    """What is booked on one account: so much more, or less. `other` is whom it comes from or goes to."""
+    """A signed change to one account's balance. `other` is the counterparty."""
 
     holder: bytes
     amount: int
@@ -643,7 +681,7 @@ def _list(one: Listed, context: OperationContext) -> None:
 
 
 def _begin(context: OperationContext, programme: bytes, name: str, until_ms: int) -> None:
-    """A programme of the sender, or another end for it."""
+    """Create a programme that the sender owns, or change its end time."""
     if not context.time_ms < until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise PROGRAMME_OVER(f"at {until_ms} ms")
     OWN.add(context, programme, until_ms + LISTED_MS, context.sender)
@@ -651,13 +689,15 @@ def _begin(context: OperationContext, programme: bytes, name: str, until_ms: int
 
 
 def _promise(context: OperationContext, currency: bytes, one: Pledged, maker: bytes) -> None:
-    """Let another application rely on it that the money waits, where nobody but the receiver makes the fact."""
+    """Attest for other applications that the money is reserved, if the receiver is the maker of the awaited
+    attestation.
+    """
     if one.fact.maker == _owner(one.to, context):
         PLEDGED.make(context, _promise_of(currency, one), one.until_ms, PLEDGED_ALREADY, maker=maker)
 
 
 def _unpromise(context: OperationContext, currency: bytes, one: Pledged, maker: bytes) -> None:
-    """The receiver gave it back: whoever has not relied on it yet does not any more."""
+    """Withdraw the unused attestation that the money is reserved, because the receiver has given the money back."""
     subject = _promise_of(currency, one)
     if PLEDGED.stands(context.state, context.time_ms, maker, subject):
         PLEDGED.use_up(context, maker, subject, NOT_PLEDGED)
@@ -668,7 +708,7 @@ def _promise_of(currency: bytes, one: Pledged) -> bytes:
 
 
 def _pledged(hold: bytes, subject: bytes, context: OperationContext) -> tuple[Pledged, Held]:
-    """What waits there for the sender and this thing; and the voucher as it is without."""
+    """Return the sender's active pledge for `subject`, and the voucher without that pledge."""
     held = _held(hold, context)
     pledges = waiting(held, context.time_ms)
     found = next((one for one in pledges if one.fact.subject == subject), None)
@@ -679,21 +719,25 @@ def _pledged(hold: bytes, subject: bytes, context: OperationContext) -> tuple[Pl
 
 
 def _receiver(body: Take, held: Held, context: OperationContext) -> bytes:
-    """Who gets what is taken, where the rule lets this sender say so."""
+    """Check that the hold's rule authorises the sender to pay it out, and return the receiver."""
     if held.rule == "key":
         if held.key is None or body.act is None or body.act.carrier is None:
-            raise NOT_YOURS_TO_TAKE("the voucher's word is missing, or names nobody who may hand it in")
+            raise NOT_YOURS_TO_TAKE(
+                "the voucher's signature is missing or does not name the submitting institution"
+            )
         bare = msgspec.structs.replace(body, act=None)
-        is_part = body.amount < held.amount  # of the whole nothing is left that could be taken again
+        is_part = body.amount < held.amount  # a full redemption leaves nothing that a replay could take
         carried.require(body.act, "accounts.take", bare, held.key, context, once=is_part)
         _require_place(held, context.sender, context)
         return context.sender
     decides = held.source if held.rule == "payer" else held.to
     if held.to is None or decides is None or not _speaks_for(decides, context):
-        raise NOT_YOURS_TO_TAKE(f"the {'payer' if held.rule == 'payer' else 'receiver'} does")
+        raise NOT_YOURS_TO_TAKE(f"only the {'payer' if held.rule == 'payer' else 'receiver'} is")
     if held.fact is not None:
         if body.amount != held.amount:
-            raise MORE_THAN_HELD(f"with a fact all of it goes: {held.amount} minor units")
+            raise MORE_THAN_HELD(
+                f"a hold that awaits an event must be taken in full: {held.amount} minor units"
+            )
         _use_up(held.fact, context)
     return held.to
 
@@ -707,14 +751,16 @@ def _use_up(fact: Awaited, context: OperationContext) -> None:
 def _lessen(
     context: OperationContext, hold: bytes, held: Held, change: Change, pledged: Pledged | None = None
 ) -> None:
-    """Some held money, to an account; the hold is gone with the last of it."""
+    """Move money from a hold to an account, and delete the hold if it is then empty."""
     _book(context, held.currency, (change,), hold, -change.amount)
     _keep(context, hold, msgspec.structs.replace(held, amount=held.amount - change.amount), pledged)
 
 
 def _keep(context: OperationContext, hold: bytes, held: Held, pledged: Pledged | None = None) -> None:
-    """Write a hold, and tell whom and what it is about: what waits for a fact is found by the thing that it is about.
-    `pledged` is what of a voucher began to wait, or ends."""
+    """Store or delete a hold, and emit an event that is indexed by its parties and the awaited subject.
+
+    `pledged` is the pledge that has just started or ended, if any.
+    """
     if held.amount:
         HOLDS.put(context.state, held, hold)
     else:
@@ -732,7 +778,7 @@ def _book(
     hold: bytes | None = None,
     held: int = 0,
 ) -> None:
-    """Change accounts, and what is held, by amounts that add up to zero."""
+    """Apply changes to accounts. Together with the change in held money, they must add up to zero."""
     if sum(one.amount for one in changes) + held:
         raise ValueError("the changes do not add up to zero")
     for one in changes:
@@ -746,7 +792,7 @@ def _book(
             account = ACCOUNTS.get(context.state, currency, one.holder) or Account(0, 0)
             entry, before, after = account.entries, account.balance, account.balance + one.amount
             if after < 0:
-                raise NOT_ENOUGH(f"there are {before} minor units")
+                raise NOT_ENOUGH(f"the balance is {before} minor units")
             ACCOUNTS.put(context.state, Account(after, entry + 1), currency, one.holder)
         booked = Booked(currency, one.holder, entry, before, after, one.other, hold, one.back, one.proof)
         told = dict.fromkeys(who for who in (one.holder, one.other, hold) if who is not None)
@@ -754,12 +800,12 @@ def _book(
 
 
 def _put_out(context: OperationContext, currency: bytes, issued: Issued, amount: int) -> int:
-    """So much more of a currency is out, or less. Returns how much that is."""
+    """Change the amount in circulation by `amount`, and return the new total."""
     out = issued.out + amount
     if amount > 0:
         identity.require_role(context.state, issued.issuer, identity.ISSUER)
         if out > issued.limit:
-            raise LIMIT_REACHED(f"{issued.out} of {issued.limit} minor units are out")
+            raise LIMIT_REACHED(f"{issued.out} of {issued.limit} minor units are in circulation")
     CURRENCIES.put(
         context.state, msgspec.structs.replace(issued, out=out, entries=issued.entries + 1), currency
     )
@@ -767,7 +813,7 @@ def _put_out(context: OperationContext, currency: bytes, issued: Issued, amount:
 
 
 def _prove(context: OperationContext, currency: bytes, to: bytes, amount: int, name: bytes | None) -> None:
-    """Let another application rely on a payment, once."""
+    """Make a single-use attestation of the payment for other applications, if the payment has a reference."""
     if name is not None:
         subject = payment(currency, to, amount, name)
         PAID.make(context, subject, context.time_ms + PAID_MS, PROVED_ALREADY)
@@ -781,7 +827,7 @@ def _held(hold: bytes, context: OperationContext) -> Held:
 
 
 def _owner(holder: bytes, context: OperationContext) -> bytes:
-    """The holder itself, or the institution whose programme that is."""
+    """Return the institution that owns a programme, or the holder itself if it is not a programme."""
     programme = PROGRAMMES.get(context.state, holder)
     return holder if programme is None else programme.owner
 
@@ -791,8 +837,10 @@ def _speaks_for(holder: bytes, context: OperationContext) -> bool:
 
 
 def _require_holder(holder: bytes, context: OperationContext) -> bytes | None:
-    """That the sender decides about an account. Returns the only one to whom money can go from there, if the programme
-    has ended."""
+    """Check that the sender may pay from the account.
+
+    For an ended programme, return its institution, which is the only permitted receiver. Otherwise return None.
+    """
     if not _speaks_for(holder, context):
         raise NOT_THE_HOLDER(holder.hex())
     _require_institution(context.sender, context)
@@ -805,12 +853,12 @@ def _require_holder(holder: bytes, context: OperationContext) -> bytes | None:
 
 
 def _require_place(held: Held, to: bytes, context: OperationContext) -> None:
-    """That a voucher is taken there: one that was earned, only where its programme said."""
+    """Check that `to` may accept the voucher. An earned voucher is accepted only where its programme allows."""
     bound = BOUND.get(context.state, held.source)
     if bound is not None and to not in bound.places:
         more = len(bound.places) - PLACES_TOLD
         told = ", ".join(one.hex() for one in bound.places[:PLACES_TOLD])
-        raise NOT_A_PLACE(f"show it at {told}{f', or {more} others' if more > 0 else ''}")
+        raise NOT_A_PLACE(f"present it at {told}{f', or {more} others' if more > 0 else ''}")
 
 
 def _require_receiver(to: bytes, context: OperationContext) -> None:

@@ -1,4 +1,4 @@
-"""`consilium demo accounts`: a payment, a voucher that two counters are shown, and a sum that everybody can check."""
+"""The `consilium demo accounts` demo: a payment, a voucher that cannot be spent twice, and balances that add up."""
 
 from __future__ import annotations
 
@@ -24,41 +24,42 @@ NAME_CHARS: Final = 20
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo. Each step is printed after it has happened."""
     sessions, teller = stage.sessions, stage.teller
     hospital, linden, harbour, bank = sessions
-    teller.heading("Money begins with who stands for it")
+    teller.heading("An issuer backs the money")
     await client.open(bank, CODE, LIMIT)
     euros = await client.currency(bank, CODE)
     await client.transfer(bank, euros.id, [Part(hospital.identity, PAID_IN, None)])
     teller.tell(
-        f"{INSTITUTIONS[BANK]} opened a currency, and owes whoever has some of it. It paid {euros.written(PAID_IN)} to "
-        f"{INSTITUTIONS[HOSPITAL]}, which pays a bill with it:"
+        f"{INSTITUTIONS[BANK]} opened a currency and is liable for every balance in it. It paid "
+        f"{euros.written(PAID_IN)} to {INSTITUTIONS[HOSPITAL]}, which uses it to pay an invoice:"
     )
     await client.transfer(hospital, euros.id, [Part(linden.identity, BILL, None)])
     teller.answer(f"{euros.written(BILL)} went to {INSTITUTIONS[LINDEN]}", True)
-    teller.tell(f"{INSTITUTIONS[LINDEN]} types a sum wrong, and would pay more than it has:")
+    teller.tell(f"{INSTITUTIONS[LINDEN]} mistypes an amount and tries to pay more than its balance:")
     await stage.refused(
         client.transfer(linden, euros.id, [Part(hospital.identity, PAID_IN, None)]), "accounts"
     )
 
-    teller.heading("People get vouchers")
+    teller.heading("Individuals receive vouchers")
     until_ms = await hospital.tip_ms() + 90 * DAY_MS
     (paper,), _ = await client.give(hospital, euros.id, [FARE], until_ms)
     teller.tell(
-        f"{PATIENT}, an invented patient, gets {euros.written(FARE)} for her fare. She has no account, where everybody "
-        "would see what she gets and pays. She has a code, on paper or on her phone:"
+        f"{PATIENT}, a fictional patient, receives {euros.written(FARE)} for travel costs. An account would "
+        "show every member what she receives and spends, so she gets a voucher code on paper or on her "
+        "phone:"
     )
     teller.row(paper.code)
     shown = voucher.read(paper.code)
     await client.take(linden, shown)
-    teller.answer(f"{INSTITUTIONS[LINDEN]} takes it", True)
-    teller.tell(f"Somebody shows a copy of it at {INSTITUTIONS[HARBOUR]}:")
+    teller.answer(f"{INSTITUTIONS[LINDEN]} redeems it", True)
+    teller.tell(f"A copy of the voucher is presented at {INSTITUTIONS[HARBOUR]}:")
     await stage.refused(client.take(harbour, shown), "accounts")
 
-    teller.heading("It adds up")
+    teller.heading("The balances add up")
     teller.tell(
-        "Every node knows what each institution has, and checks each payment. Nothing appears or vanishes:"
+        "Every node knows each institution's balance and checks each payment, so no money is created or lost:"
     )
     total = 0
     for name, session in zip(INSTITUTIONS, sessions, strict=True):
@@ -66,7 +67,7 @@ async def tell(stage: Stage) -> None:
         total += units
         teller.row(f"{name:<{NAME_CHARS}}{euros.written(units):>16}")
     if total:
-        raise Refused("demo.failed", f"{total} minor units are too many")
+        raise Refused("demo.failed", f"the balances add up to {total} minor units instead of zero")
     teller.row(f"{'together':<{NAME_CHARS}}{euros.written(total):>16}")
 
 

@@ -1,4 +1,4 @@
-"""What clients of accounts refuse beside the contract."""
+"""Errors that the accounts client raises in addition to those of the contract."""
 
 from __future__ import annotations
 
@@ -8,29 +8,31 @@ from consilium.contracts.api import Refusal, declared
 
 BAD_CODE: Final = Refusal(
     "accounts.bad_code",
-    "This is no voucher: a letter is wrong or missing, or it is something else.",
-    "Compare the code with the paper, group by group, or scan the picture beside it.",
+    "This is not a valid voucher code. A character is wrong or missing, or the code is for something else.",
+    "Check each group of characters against the printed voucher, or scan its QR code.",
 )
 INCOMPLETE: Final = Refusal(
     "accounts.incomplete",
-    "The statement lacks entries, or does not add up: this node does not tell all of it.",
-    "Ask another node for the same statement. One that followed the chain from genesis has every entry.",
+    "The statement from this node has missing entries or does not add up.",
+    "Request the statement from another node. A node that has followed the chain from genesis has every "
+    "entry.",
 )
 NO_MONEY: Final = Refusal(
     "accounts.no_money",
     "The institution has no account in this currency.",
-    "Its issuer, or somebody who has some, pays the first sum (`consilium accounts transfer`).",
+    "The first payment opens an account. Ask the issuer or another holder to run `consilium accounts "
+    "transfer`.",
 )
 NO_PROGRAMME: Final = Refusal(
     "accounts.no_programme",
-    "The institution has no programme of this name.",
-    "`consilium accounts balance` lists its programmes. `consilium accounts start` begins one.",
+    "The institution has no programme with this name.",
+    "List its programmes with `consilium accounts balance`, or create one with `consilium accounts start`.",
 )
 SEVERAL_CURRENCIES: Final = Refusal(
     "accounts.several_currencies",
-    "The institution has money in several currencies that fit.",
-    "Write the code behind the sum (`120.50 USD`), or give `--currency USD` where there is none. `--issuer NAME` says "
-    "whose it is, where two issuers have one of the same code.",
+    "The currency is ambiguous: the institution has accounts in several matching currencies.",
+    "Add the code after the amount (`120.50 USD`), or use `--currency USD` if the command takes no amount. "
+    "If two issuers use the same code, add `--issuer NAME`.",
 )
 
 REFUSALS: Final = declared(BAD_CODE, INCOMPLETE, NO_MONEY, NO_PROGRAMME, SEVERAL_CURRENCIES)

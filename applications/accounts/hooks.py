@@ -1,4 +1,4 @@
-"""What other applications do with money in one transaction with their own acts (`appkit.hooks`)."""
+"""Hooks that let other applications move money in the same transaction as their own operations (`appkit.hooks`)."""
 
 from __future__ import annotations
 
@@ -18,15 +18,19 @@ from consilium.ledger.api import Refused
 
 
 async def currency(session: Session, code: str | None, partner: bytes) -> Currency:
-    """The currency in which the session's institution can pay the partner. Raises Refused `accounts.no_money`,
-    `accounts.several_currencies`."""
+    """Return the currency in which the caller can pay `partner`.
+
+    Raises Refused `accounts.no_money`, `accounts.several_currencies`.
+    """
     found = await client.currency(session, code, partner)
     return Currency(found.id, found.digits)
 
 
 async def currency_of_price(session: Session, code: str | None) -> Currency:
-    """The currency in which the session's institution would be paid: one that it has, or else the only one of this code
-    that there is. Raises Refused as `currency`."""
+    """Return the currency in which the caller would be paid: one that it holds, or else the only one with this code.
+
+    Raises the same errors as `currency`.
+    """
     try:
         found = await client.currency(session, code)
     except Refused as refusal:
@@ -38,12 +42,15 @@ async def currency_of_price(session: Session, code: str | None) -> Currency:
 
 
 async def prices(session: Session) -> dict[bytes, Priced]:
-    """All currencies, by their ids."""
+    """Return the code and decimal places of every currency, by currency id."""
     return {one.id: Priced(one.code, one.digits) for one in await client.currencies(session)}
 
 
 async def gift(session: Session, code: str, amount: str, until_ms: int) -> str:
-    """A voucher in a currency of the session's own institution, which stands for it."""
+    """Issue a voucher in the caller's own currency and return its code.
+
+    Opens the currency or raises its limit if needed.
+    """
     known = await session.state(CURRENCIES, currency_of(session.identity, code))
     digits = money.digits_of(code) if known is None else known.digits
     units = money.minor_units(amount, digits)
@@ -54,23 +61,23 @@ async def gift(session: Session, code: str, amount: str, until_ms: int) -> str:
 
 
 async def payments(session: Session, currency: bytes, parts: Sequence[tuple[bytes, int, bytes]]) -> None:
-    """Pay each receiver so many minor units, under a name that the payment's application relies on."""
+    """Pay each (receiver, minor units, payment reference) in one transfer."""
     await client.transfer(session, currency, [Part(*one) for one in parts])
 
 
 async def issue(session: Session, code: str, limit: int) -> Currency:
-    """Open a currency of the session's institution, which stands for so many minor units of it."""
+    """Open a currency that the caller backs, with a limit in minor units."""
     await client.open(session, code, limit)
     return await currency(session, code, session.identity)
 
 
 async def take(session: Session, code: str) -> None:
-    """Take all the money of a voucher that the session's institution is shown. Raises Refused `accounts.bad_code`."""
+    """Redeem the full available value of a voucher for the caller. Raises Refused `accounts.bad_code`."""
     await client.take(session, voucher.read(code))
 
 
 async def funds(session: Session, code: str) -> Funds | None:
-    """What a voucher has that nobody waits for. Raises Refused `accounts.bad_code`."""
+    """Return a voucher's unpledged value, or None if it has no hold. Raises Refused `accounts.bad_code`."""
     found = await queries.hold(session, voucher.read(code).hold)
     if found is None:
         return None
@@ -80,7 +87,10 @@ async def funds(session: Session, code: str) -> Funds | None:
 
 
 def pledge(code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carried[Pledge]:
-    """Some of a voucher waits for a fact that its receiver makes. Raises Refused `accounts.bad_code`."""
+    """Sign a pledge of part of a voucher, which an attestation by the receiver unlocks.
+
+    Raises Refused `accounts.bad_code`.
+    """
     fact = Awaited(waits.fact, waits.to, waits.subject)
     return voucher_holder.pledge(
         voucher.read(code), chain_id, waits.to, waits.amount, fact, waits.until_ms, not_after_ms
@@ -90,8 +100,10 @@ def pledge(code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carri
 async def collect(
     session: Session, subject: bytes, *, is_seen: bool = True, programme: bytes | None = None
 ) -> bool:
-    """Take what waits for the session's institution, or a programme of its own, and this thing, out of a voucher or a
-    hold."""
+    """Collect the money that is pledged to the caller or its `programme` for `subject`.
+
+    Return whether there was any.
+    """
     found = await _waiting(session, subject, programme)
     if found is not None and found.is_part:
         await client.collect(session, found.id, subject, is_seen=is_seen)
@@ -101,7 +113,7 @@ async def collect(
 
 
 async def waive(session: Session, subject: bytes) -> bool:
-    """Give up what waits for the session's institution and this thing."""
+    """Waive the money that is pledged to the caller for `subject`. Return whether there was any."""
     found = await _waiting(session, subject)
     if found is not None:
         await (
@@ -111,24 +123,24 @@ async def waive(session: Session, subject: bytes) -> bool:
 
 
 async def _waiting(session: Session, subject: bytes, programme: bytes | None = None) -> Pledged | None:
-    """The first: a fact serves once."""
+    """Return the first matching pledge. Only one can be collected, because an attestation is single-use."""
     to = programme or session.identity
     return next((one for one in await client.pledged(session, subject) if one.to == to), None)
 
 
 async def set_aside(session: Session, currency: bytes, waits: Waits, maker: bytes) -> None:
-    """Let money of the session's institution wait for a fact that `maker` makes."""
+    """Hold the caller's money until `maker` makes the awaited attestation."""
     fact = Awaited(waits.fact, maker, waits.subject)
     await client.hold(session, currency, waits.amount, waits.to, waits.until_ms, rule="fact", fact=fact)
 
 
 async def waiting(session: Session, subject: bytes) -> int:
-    """How much is held for this thing, over or not."""
+    """Return the total that is held for `subject`, including expired holds."""
     return sum(one.held.amount for one in await queries.holds(session, subject))
 
 
 async def give_back(session: Session, *subjects: bytes) -> int:
-    """Let go back what is held for these things: as its receiver, or as anybody once it is over."""
+    """Refund the holds for these subjects and return their total. Before expiry, only the receiver can do this."""
     found = [one for subject in subjects for one in await queries.holds(session, subject)]
     if found:
         await client.release(session, *(one.id for one in found))
@@ -143,7 +155,7 @@ async def vouchers(
     programme: bytes,
     keep: Callable[[Sequence[str]], None],
 ) -> list[str]:
-    """Make vouchers of a programme's money, which may come in the same transaction."""
+    """Issue vouchers from a programme and return their codes. The programme may be funded in the same transaction."""
     made = [voucher.new() for _ in amounts]
     codes = [one.code for one in made]
     keep(codes)
@@ -152,14 +164,14 @@ async def vouchers(
 
 
 async def start_programme(session: Session, name: str, until_ms: int) -> None:
-    """Begin one, or give it another end."""
+    """Start a programme, or change its end time."""
     await client.start(session, name, until_ms)
 
 
 def earned(
     secret: bytes, chain_id: bytes, programme: bytes, currency: bytes, amount: int, not_after_ms: int
 ) -> Earned:
-    """A new voucher for what somebody earned of a programme, and what makes it one."""
+    """Create a voucher for an earned reward, with the signed operation that funds it."""
     new = voucher.Voucher(secret)
     signed = voucher_holder.grant(new, chain_id, programme, currency, amount, not_after_ms)
     return Earned(new.code, new.link, new.hold, new.signing.public, signed)
@@ -168,12 +180,12 @@ def earned(
 async def bind(
     session: Session, name: str, until_ms: int, fact: str, places: Sequence[bytes], lifetime_ms: int
 ) -> None:
-    """Begin a programme of the session's institution whose money people earn."""
+    """Start a programme for the caller that pays out only as earned vouchers."""
     await client.bind(session, name, until_ms, fact=fact, places=places, lifetime_ms=lifetime_ms)
 
 
 async def budget(session: Session, programme: bytes, currency: bytes) -> Budget | None:
-    """What a programme whose money people earn has left, and where they spend it."""
+    """Return a restricted programme's remaining balance and the institutions that accept its vouchers."""
     known, bound, issued = await asyncio.gather(
         session.state(contract.ACCOUNTS, currency, programme),
         session.state(contract.BOUND, programme),

@@ -1,15 +1,17 @@
-"""Claims, as providers, payers and patients act on them: one function for each operation, named as it is.
+"""The claims SDK for providers, payers and patients, with one function for each operation.
 
-    card = cards.new(payer.identity)                                    # the patient is given it
+    card = cards.new(payer.identity)                                    # given to the patient
     await cover(payer, card, CoverText(person, coverage, None, card.point))
-    view = card.shown.to(clinic.wallet, card.point)                     # the clinic has both from what it is shown
-    sent = await submit(clinic, view, text, number=0)                   # `billing` makes the text of a document
+    view = card.shown.to(clinic.wallet, card.point)                     # derived from the presented card
+    sent = await submit(clinic, view, text, number=0)                   # `billing` builds `text` from FHIR
     await answer(payer, card.at(point_of_clinic), sent, reply)
     await pay(payer, payment, clinic.identity, [Entry(sent, False)], text)
 
-These know the ledger and the sealed texts, and no book: `billing` and `paying` are an institution's two desks, which
-do. An answer that never came is no yes. So each is given `keep`: before anything leaves, it is handed what outlives a
-crash, and `finish` brings that to its end. The same transaction has one effect, however often it is sent.
+These functions use only the ledger and encrypted private data. The provider and payer workflows add a local
+database.
+
+If a response is lost, the outcome is unknown. Each function therefore takes `keep`, which stores an outbox entry
+before anything is sent, and `finish` resumes that entry after a crash. Resending a transaction is idempotent.
 """
 
 from __future__ import annotations
@@ -68,9 +70,9 @@ from consilium.contracts.api import (
 from consilium.ledger.api import TRANSACTION_BYTES_MAX, Operation, Refused, codec
 
 VERSIONS_AHEAD: Final = 4
-"""So many versions of a coverage are asked for at a time."""
+"""How many versions of a coverage are fetched in one request."""
 CONFIRMED_DAYS: Final = 30
-"""So long a provider has to hand in a patient's slip."""
+"""How many days a provider has to submit a patient's service confirmation."""
 
 NOTHING: Final[Mapping[bytes, bytes]] = {}
 
@@ -79,7 +81,7 @@ _PEOPLE: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix)
 _SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
 
 Letter = tuple[LetterKind, bytes, bytes]
-"""What nodes keep, the place of its thing, and the sealed text."""
+"""An item of private data: its kind, the key of its state object, and the encrypted text."""
 
 
 Text = Annotated[bytes, msgspec.Meta(max_length=letters.LETTER_BYTES_MAX)]
@@ -98,7 +100,7 @@ Keep = OutboxStore[Unfinished] | Callable[[Unfinished], Awaitable[None]]
 
 
 Slip = Carried[contract.Confirm]
-"""A patient's word that a provider gave a service, for that provider to hand in."""
+"""A patient's signed confirmation of a service, which only the named provider can submit."""
 
 
 # --- coverages ------------------------------------------------------------------------------------------------------
@@ -107,8 +109,15 @@ Slip = Carried[contract.Confirm]
 async def cover(
     session: Session, card: Card, text: CoverText, version: int = 0, keep: Keep | None = None
 ) -> Committed:
-    """Cover a patient, as the payer; or change that, with the next version: another last day ends it. The patient is
-    given the card."""
+    """Publish a version of a patient's coverage, as the payer.
+
+    Args:
+        card: The member card, which the patient receives.
+        version: 0 for a new coverage, or the next number for a change. A new last day ends the coverage.
+
+    Raises:
+        Refused: `claims.place_taken` if this version already exists.
+    """
     shown = card.shown
     place, sealed_text = shown.place(version), private_data.seal(shown.text_key, text)
     body = contract.Cover(place, shown.reading_key(version).public, letter_digest(sealed_text))
@@ -117,8 +126,17 @@ async def cover(
 
 
 async def coverage(session: Session, shown: Shown, known: int = 0) -> tuple[int, CoverText] | None:
-    """The newest version of a coverage, and what it says; None where it is not newer than `known` - 1. Raises Refused
-    `claims.unreadable`, `letters.*`."""
+    """Fetch the latest version of a coverage.
+
+    Args:
+        known: The number of versions that the caller already has.
+
+    Returns:
+        The version number and its content, or None if there is no newer version.
+
+    Raises:
+        Refused: `claims.unreadable`, `letters.*`.
+    """
     found = None
     while True:
         places = [(shown.payer, shown.place(known + ahead)) for ahead in range(VERSIONS_AHEAD)]
@@ -137,32 +155,37 @@ async def coverage(session: Session, shown: Shown, known: int = 0) -> tuple[int,
 
 
 async def payer_of(session: Session, look: bytes) -> Shown:
-    """What a patient showed, with the payer who covers them: their code does not name it. Raises Refused
-    `claims.unknown_card`."""
+    """Find the payer of a presented member card, whose code does not name it. Raises Refused `claims.unknown_card`."""
     payers = await institutions_of(session.rpc)
     first = Shown(bytes(ID_BYTES), look).place(0)
     raw = await session.rpc.states([COVERAGES.key(one, first) for one in payers])
     opened = [(COVERAGES.decode(one).since_ms, who) for one, who in zip(raw, payers, strict=True) if one]
     if not opened:
-        raise UNKNOWN_CARD("no institution of this network has opened it")
-    # Whoever saw the code could open the same place for itself, but only after the payer did.
+        raise UNKNOWN_CARD("no institution in this network has issued it")
+    # Any institution that has seen the code could write a coverage under the same name, but only after the payer.
     return Shown(min(opened)[1], look)
 
 
 async def view_of(session: Session, card: Card, provider: bytes) -> View:
-    """What a provider has of a card, as its payer or patient. Raises Refused `claims.not_an_institution`."""
+    """Derive a provider's view of a member card, as the payer or patient.
+
+    Raises Refused `claims.not_an_institution`.
+    """
     known = await identity_of(session, provider)
     if known.author_point is None:
         raise contract.NOT_AN_INSTITUTION(provider.hex())
     return card.at(known.author_point)
 
 
-# --- the patient's word ---------------------------------------------------------------------------------------------
+# --- service confirmations --------------------------------------------------------------------------------------------
 
 
 def slip(session: Session, card: Card, provider: bytes, day: date, time_ms: int, number: int = 0) -> Slip:
-    """Confirm that a provider gave a service on a day, as the patient; `number` tells several of one day apart. Nothing
-    is sent: hand it to the provider."""
+    """Sign a confirmation, as the patient, that a provider gave a service on a day.
+
+    Nothing is sent: the patient gives the result to the provider. `number` distinguishes several services on one
+    day.
+    """
     key, ends_ms = card.slip_key(provider, day, number), time_ms + CONFIRMED_DAYS * DAY_MS
     return carried.sign(
         key,
@@ -175,12 +198,12 @@ def slip(session: Session, card: Card, provider: bytes, day: date, time_ms: int,
 
 
 def evidence_of(handed: Slip, provider: bytes) -> contract.Evidence:
-    """What a claim rests on that comes with a patient's slip."""
+    """Return the evidence that a claim cites for a patient's service confirmation."""
     return contract.Evidence(contract.CONFIRMED.name, provider, contract.confirmed_by(handed.key))
 
 
 async def is_confirmed(session: Session, evidence: contract.Evidence) -> bool:
-    """Whether a slip was handed in, and no claim rests on it yet."""
+    """Return whether a service confirmation is on the ledger and no claim has used it yet."""
     time_ms = await session.tip_ms()
     return await CertifiedState(session.rpc).judge(
         lambda state: contract.CONFIRMED.stands(state, time_ms, evidence.maker, evidence.subject)
@@ -188,7 +211,7 @@ async def is_confirmed(session: Session, evidence: contract.Evidence) -> bool:
 
 
 async def confirm(session: Session, handed: Slip, keep: Keep | None = None) -> Committed:
-    """Hand in a patient's slip, as the provider that it names: one claim can rest on it."""
+    """Submit a patient's service confirmation, as the provider that it names. It can support one claim."""
     return await _sent(session, [operation("claims.confirm", handed.body)], keep=keep)
 
 
@@ -209,9 +232,23 @@ async def submit(
     is_seen: bool = True,
     keep: Keep | None = None,
 ) -> bytes:
-    """Send a claim, as the provider. `number` is its place among those that this provider has on the card. It rests on
-    evidence, or on the patient's slip, which is handed in with it. Say that the evidence is not seen yet where an act
-    before it makes it, in the same transaction. Returns the claim's id."""
+    """Submit a claim or a prior authorisation request, as the provider.
+
+    Args:
+        number: The claim's sequence number among this provider's claims on the card.
+        after: The claim that the previous payer adjudicated, if any.
+        corrects: The earlier claim that this one replaces or resubmits.
+        uses: The authorised units that the claim consumes.
+        evidence: An attestation that supports the claim.
+        handed: A patient's service confirmation, which is submitted with the claim as its evidence.
+        is_seen: Pass False if an earlier operation in the same transaction makes the evidence.
+
+    Returns:
+        The claim's id.
+
+    Raises:
+        Refused: `claims.billed_before`, `claims.billed_to_another_payer`, `claims.unconfirmed`.
+    """
     payer = await identity_of(session, view.payer)
     claim = view.claim(number)
     letter = private_data.seal(
@@ -251,7 +288,15 @@ async def answer(
     units: Sequence[int] = (),
     keep: Keep | None = None,
 ) -> Committed:
-    """Answer a claim, as the payer, as the reply says; an appeal with `upheld` where the answer before it stands."""
+    """Record the payer's decision on a claim or an appeal.
+
+    Args:
+        outcome: Defaults to the reply's outcome. Pass `upheld` to reject an appeal.
+        units: For an approved authorisation, the total units of each service.
+
+    Raises:
+        Refused: `claims.not_the_payer`, `claims.answered_before`.
+    """
     letter = private_data.seal(view.claim_text_key(claim), reply)
     body = contract.Answer(claim, outcome or reply.reply.outcome, letter_digest(letter), list(units))
     left = [(contract.REPLY_LETTER, claim, letter)]
@@ -261,7 +306,7 @@ async def answer(
 async def appeal(
     session: Session, view: View, claim: bytes, reason: str, keep: Keep | None = None
 ) -> Committed:
-    """Disagree with an answer, as the provider."""
+    """Appeal against the payer's decision on a claim, as the provider."""
     letter = private_data.seal(view.claim_text_key(claim), AppealText(reason))
     body = contract.Appeal(claim, letter_digest(letter))
     return await _sent(
@@ -270,7 +315,7 @@ async def appeal(
 
 
 async def void(session: Session, claim: bytes, keep: Keep | None = None) -> Committed:
-    """Take a claim back that should not have been sent, as the provider."""
+    """Void a claim that was submitted in error, as the provider."""
     return await _sent(session, [operation("claims.void", contract.Void(claim))], keep=keep)
 
 
@@ -283,8 +328,15 @@ async def pay(
     money: contract.Money | None = None,
     keep: Keep | None = None,
 ) -> Committed:
-    """Pay a provider for all of these claims or for none, as the payer. `payment` is an id that was drawn for it, and
-    the name under which the money moves."""
+    """Settle a set of claims with one provider atomically, as the payer.
+
+    Args:
+        payment: A new random id, which is also the reference of the money transfer.
+        money: The transfer on the ledger, or None if the payer pays outside it.
+
+    Raises:
+        Refused: `claims.paid_before`, `claims.not_granted`, `claims.unpaid`.
+    """
     readers = await asyncio.gather(*(identity_of(session, one) for one in (provider, session.identity)))
     letter = private_data.seal_for([one.encryption_key for one in readers], text)
     body = contract.Pay(payment, provider, list(entries), letter_digest(letter), money)
@@ -295,7 +347,7 @@ async def pay(
 
 
 async def clear(session: Session, claims: Sequence[bytes]) -> Committed:
-    """Let claims and payments shrink to a receipt whose time on the ledger is over."""
+    """Remove claims and payments whose retention period has ended. Each claim leaves a short settlement record."""
     return await _sent(session, [operation("claims.clear", contract.Clear(list(claims)))])
 
 
@@ -309,75 +361,75 @@ async def finish(session: Session, unfinished: Unfinished, keep: Keep | None = N
     return done
 
 
-# --- what is known --------------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 async def look(session: Session, claims: Sequence[bytes]) -> list[Claim | None]:
-    """How far claims are, as the ledger has them."""
+    """Return the ledger state of each claim, or None for a claim that is unknown or cleared."""
     return await session.states(CLAIMS, claims)
 
 
 async def settled(session: Session, claim: bytes) -> contract.Settled | None:
-    """What stays of a claim whose time on the ledger is over."""
+    """Return the settlement record of a cleared claim, or None."""
     return await session.state(SETTLED, claim)
 
 
 async def billed_before(session: Session, claim: bytes, state: Claim) -> list[bytes]:
-    """The claims to earlier payers for services of this one, as the ledger has them."""
+    """Return the ids of the claims to earlier payers for the same services as this claim."""
     found = await session.rpc.states([LINES.key(state.provider, line) for line in dict.fromkeys(state.lines)])
     lists = [LINES.decode(raw).claims for raw in found if raw is not None]
     return list(dict.fromkeys(one for some in lists if claim in some for one in some[: some.index(claim)]))
 
 
 async def bill_of(session: Session, view: View, claim: bytes) -> BillText:
-    """What a claim says, as its provider or patient. Raises Refused `letters.*`, `claims.unreadable`."""
+    """Fetch and decrypt a claim, as its provider or patient. Raises Refused `letters.*`, `claims.unreadable`."""
     letter = await letters.fetch(session, (), contract.CLAIM_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter[private_data.HINT_BYTES :], BillText)
 
 
 async def reply_of(session: Session, view: View, claim: bytes) -> SignedReply:
-    """What the payer answered. Raises as `bill_of`."""
+    """Fetch and decrypt the payer's response to a claim. Raises the same errors as `bill_of`."""
     letter = await letters.fetch(session, (), contract.REPLY_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter, SignedReply)
 
 
 async def appeal_of(session: Session, view: View, claim: bytes) -> AppealText:
-    """Why the provider disagreed. Raises as `bill_of`."""
+    """Fetch and decrypt the provider's grounds for appeal. Raises the same errors as `bill_of`."""
     letter = await letters.fetch(session, (), contract.APPEAL_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter, AppealText)
 
 
 async def payment_of(session: Session, payment: bytes) -> PaymentText:
-    """The sums of a payment, as its payer or provider. Raises as `bill_of`."""
+    """Fetch and decrypt a payment's remittance, as its payer or provider. Raises the same errors as `bill_of`."""
     letter = await letters.fetch(session, (), contract.PAYMENT_LETTER, payment)
     return private_data.unseal_for(session.wallet, letter, PaymentText)
 
 
 async def require_signed(session: Session, answer: SignedReply, payer: bytes) -> None:
-    """That an answer was signed by a payer. Raises Refused `claims.not_signed`."""
+    """Check that `payer` signed the response. Raises Refused `claims.not_signed`."""
     by = await CertifiedState(_source(session)).judge(lambda state: identity.KEYS.get(state, answer.key))
     if by is None or by.identity != payer or not private_data.is_signed(answer, session.chain_id):
         raise NOT_SIGNED(answer.claim.hex())
 
 
 async def is_paid(session: Session, payment: bytes) -> bool:
-    """Whether the ledger has a payment."""
+    """Return whether the payment is recorded on the ledger."""
     return await session.state(PAYMENTS, payment) is not None
 
 
 async def identity_of(session: Session, who: bytes) -> identity.Identity:
-    """Somebody of the network, as this session knew them a moment ago."""
+    """Return an identity, possibly from the session's short-lived cache. Raises Refused `identity.unknown`."""
     found = await CertifiedState(_source(session)).judge(lambda state: identity.IDENTITIES.get(state, who))
     if found is None:
         raise Refused("identity.unknown", who.hex())
     return found
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def _source(session: Session) -> Remembering:
-    """The ledger as this session reads it. Who may do what is not asked for each time."""
+    """Return the session's state source, which caches identities and keys."""
     source = _SOURCES.get(session)
     if source is None:
         source = _SOURCES[session] = Remembering(session.rpc, _PEOPLE)
@@ -385,13 +437,13 @@ def _source(session: Session) -> Remembering:
 
 
 def _moved(session: Session, name: bytes, provider: bytes, money: contract.Money) -> dict[bytes, bytes]:
-    """That the money moved, for which another act of the same transaction sees."""
+    """Return the payment attestation that another operation in the same transaction will make, for the dry run."""
     subject = payment_subject(money.currency, provider, money.amount, name)
     return {FACTS.key(PAID.code, session.identity, subject): codec.encode(Fact(codec.UINT_MAX))}
 
 
 def _made(session: Session, evidence: contract.Evidence) -> dict[bytes, bytes]:
-    """The fact that another act of the same transaction makes."""
+    """Return the evidence attestation that another operation in the same transaction will make, for the dry run."""
     is_own = evidence.maker == session.identity
     subject = evidence.subject if is_own else meant_for(session.identity, evidence.subject)
     key = FACTS.key(FactKind(evidence.name).code, evidence.maker, subject)
@@ -406,8 +458,11 @@ async def _sent(
     beside: Mapping[bytes, bytes] = NOTHING,
     keep: Keep | None = None,
 ) -> Committed:
-    """Send what the ledger would take, and leave the sealed texts that it names. `asked` are entries at which it looks:
-    they are fetched together. `beside` are those that another act of the same transaction makes."""
+    """Dry-run and submit the operations, then deliver their private data.
+
+    `asked` lists state keys to prefetch in one request. `beside` holds state entries that another operation in the
+    same transaction will create.
+    """
     time_ms = await session.tip_ms()
     keys = list(dict.fromkeys(asked))
     known = dict(zip(keys, await session.rpc.states(keys), strict=True)) if keys else {}

@@ -1,16 +1,16 @@
-"""Claims of providers against payers: each service is paid once, whoever pays, and silence shows.
+"""Claims: providers bill payers, each service is paid only once across all payers, and missed deadlines are visible.
 
-What was done, for whom and for how much is sealed to provider, payer and patient; their clients check the sums. The
-ledger knows *claims* by ids that are drawn for each, and whose they are. A claim asks for money, or for an
-*authorisation* of services that are still to come, with units that later claims use up.
+The service, the patient and the amounts are encrypted for the provider, payer and patient, whose clients check the
+sums. The ledger knows only each claim's opaque id, its parties and its status. A claim requests either payment or a
+prior *authorisation*, whose units later claims consume.
 
-Each line of a claim has a *mark* for each code of its service. Provider, patient, code and day decide it, and only the
-provider can make it, with a proof that payers check: nobody else learns from it what was done, and the provider cannot
-make a second one. So a line that was billed is known again, to whichever payer. The claim to a further payer names the
-one that an earlier payer answered.
+Each claim line has a nullifier (*mark*) for each code of its service, derived from the provider, patient, code and
+date. Only the provider can compute it, with a proof that payers verify. It reveals nothing about the service, and
+the provider cannot make a second one, so duplicate billing is detected across payers. A claim to a subsequent payer
+must refer to the claim that the previous payer adjudicated.
 
-A claim that was denied, voided or replaced holds neither its lines nor its units. *Coverages* stand here too, each
-version of one under another name: nobody sees which belong together, nor which claims belong to one.
+A denied, voided or replaced claim releases its lines and units. The contract also stores *coverages*, each version
+under a different opaque name, so that observers can link neither the versions nor their claims.
 """
 
 from __future__ import annotations
@@ -41,24 +41,24 @@ from consilium.ledger.api import Digest, OperationContext, Tag, codec
 
 LINES_MAX: Final = 100
 MARKS_MAX: Final = 256
-"""Of all lines of a claim: each has one for each code of its service."""
+"""The maximum number of nullifiers in a claim. Each line has one for each code of its service."""
 USES_MAX: Final = 16
 SERVICES_MAX: Final = 16
-"""That one authorisation is about."""
+"""The maximum number of services in one prior authorisation."""
 UNITS_MAX: Final = 1_000_000
 PAYERS_MAX: Final = 4
-"""One after the other, for one service."""
+"""The maximum number of successive payers for one service."""
 ENTRIES_MAX: Final = 256
-"""Of a payment to one provider; further ones are operations beside it."""
+"""The maximum number of claims in one `claims.pay` operation. A larger payment uses several operations."""
 CLEARED_MAX: Final = 64
 HOUR_MS: Final = 3_600_000
 ANSWER_MS: Final = {"claim": 30 * DAY_MS, "standard": 7 * DAY_MS, "urgent": 72 * HOUR_MS}
-"""So long a payer has to answer: claims for money, and authorisations as 42 CFR 422.568 and 422.572 have them."""
+"""The payer's deadline for a claim, and for standard and urgent authorisations (42 CFR 422.568 and 422.572)."""
 KEPT_MS: Final = 400 * DAY_MS
-"""After its last change, so long a claim stands here with its sealed texts."""
+"""How long a claim and its private data are retained after the last change."""
 CONFIRMED_MS: Final = 400 * DAY_MS
 LINE_WEIGHT: Final = 40
-"""Reading and writing the mark of one line, and the claims that stand there."""
+"""The execution cost of reading and writing one nullifier and its list of claims."""
 
 _CONFIRMED: Final = Tag("consilium/claims/confirmed/1")
 _EVIDENCE: Final = Tag("consilium/claims/evidence/1")
@@ -66,30 +66,34 @@ _CLAIM: Final = Tag("consilium/claims/id/1")
 _SETTLED: Final = Tag("consilium/claims/settled/1")
 
 MARK: Final = fields.Why(
-    "a number that only the provider can make: it says nothing, and shows what is billed twice"
+    "a nullifier that only the provider can compute: it reveals nothing except duplicate billing"
 )
-FACT: Final = fields.Why("which fact a claim rests on: every node checks that it is there, and serves once")
-UNITS: Final = fields.Why("how much of an authorisation is left: nobody uses it up twice")
-VERSION: Final = fields.Why("a name that serves once: it names neither the patient nor the coverage")
+FACT: Final = fields.Why(
+    "the attestation that supports a claim: every node checks that it exists and is used once"
+)
+UNITS: Final = fields.Why("the remaining units of an authorisation, so that none is used twice")
+VERSION: Final = fields.Why("a single-use name that identifies neither the patient nor the coverage")
 
 Mark = Annotated[codec.Bytes16, MARK]
 Lines = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=MARKS_MAX), MARK]
 Units = Annotated[int, msgspec.Meta(ge=0, le=UNITS_MAX), UNITS]
 Services = Annotated[list[Units], msgspec.Meta(max_length=SERVICES_MAX), UNITS]
 Use = Literal["claim", "standard", "urgent"]
-"""What it asks for: money, or an authorisation within days or hours."""
+"""What is requested: payment, or a standard or urgent prior authorisation."""
 State = Literal["denied", "failed", "granted", "open", "paid", "pended", "replaced", "resent", "voided"]
-"""`failed`: the payer could not process it. `resent`: another claim corrects this one, which was denied or failed."""
+"""A claim's status. `failed`: the payer could not process it. `resent`: it was denied or failed, then resubmitted."""
 Outcome = Literal["denied", "failed", "granted", "pended", "upheld"]
 How = Literal["replaces", "resends"]
 
 
-# --- bodies ---------------------------------------------------------------------------------------------------------
+# --- operation bodies -------------------------------------------------------------------------------------------------
 
 
 class Cover(codec.Wire, frozen=True):
-    """`claims.cover`: by a payer, one version of a coverage: its first, or a change of days or terms. Whoever has the
-    patient's card finds `place` and reads `text` with `key`."""
+    """`claims.cover`: a payer publishes the first or a later version of a coverage.
+
+    A holder of the member card can derive `place` and fetch `text` with `key`.
+    """
 
     place: Annotated[codec.Bytes16, VERSION]
     key: fields.SigningKey
@@ -97,22 +101,27 @@ class Cover(codec.Wire, frozen=True):
 
 
 class Confirm(codec.Wire, frozen=True):
-    """`claims.confirm`: by the provider whom the patient's slip names: that a service was given. The slip's key serves
-    once. It makes the fact `claims.confirmed`."""
+    """`claims.confirm`: the named provider submits a patient's signed confirmation that a service was given.
+
+    The key is single-use. The operation makes the attestation `claims.confirmed`.
+    """
 
     key: fields.SigningKey
     act: Annotated[carried.CarriedAct, fields.PROOF] | None
 
 
 class Corrects(codec.Wire, frozen=True):
-    """An earlier claim whose place this one takes."""
+    """A reference to the earlier claim that a new claim replaces or resubmits."""
 
     claim: fields.Id
     how: Annotated[How, fields.CLOSED]
 
 
 class Used(codec.Wire, frozen=True):
-    """Units of an authorisation: `service` is which of those that it is about, from 0."""
+    """The units that a claim takes from an authorisation.
+
+    `service` is the zero-based index of the authorised service.
+    """
 
     authorisation: fields.Id
     service: Annotated[int, msgspec.Meta(ge=0, lt=SERVICES_MAX), UNITS]
@@ -120,8 +129,10 @@ class Used(codec.Wire, frozen=True):
 
 
 class Evidence(codec.Wire, frozen=True):
-    """A fact that the provider could not make alone: its kind, who made it, and what it is about. Another institution
-    makes it for the provider (`facts.meant_for`)."""
+    """An attestation that supports a claim and that the provider could not make alone: its kind, maker and subject.
+
+    If another institution makes it, it must be addressed to the provider (`facts.meant_for`).
+    """
 
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=64), FACT]
     maker: fields.Who
@@ -129,9 +140,11 @@ class Evidence(codec.Wire, frozen=True):
 
 
 class Submit(codec.Wire, frozen=True):
-    """`claims.submit`: by a provider, to a payer. The claim's id follows from its `name` and the provider's point: so
-    nobody takes another's. `after` is the claim that the payer before this one answered. A claim that corrects
-    another keeps that one's evidence."""
+    """`claims.submit`: a provider submits a claim to a payer.
+
+    The id is derived from `name` and the provider's public point, so no provider can take another's id. `after` is
+    the claim that the previous payer adjudicated. A correction inherits the evidence of the claim that it corrects.
+    """
 
     claim: fields.Id
     name: Annotated[codec.Bytes16, VERSION]
@@ -147,8 +160,11 @@ class Submit(codec.Wire, frozen=True):
 
 
 class Answer(codec.Wire, frozen=True):
-    """`claims.answer`: by the payer. An authorisation that is granted says how many `units` of each service in all.
-    An appeal is granted, or the answer before it `upheld`; who could not read a claim says `failed`."""
+    """`claims.answer`: the payer adjudicates a claim.
+
+    An approved authorisation gives the total `units` of each service. An appeal is either granted or the earlier
+    decision is `upheld`. A payer that cannot read a claim reports `failed`.
+    """
 
     claim: fields.Id
     outcome: Annotated[Outcome, fields.CLOSED]
@@ -157,37 +173,44 @@ class Answer(codec.Wire, frozen=True):
 
 
 class Appeal(codec.Wire, frozen=True):
-    """`claims.appeal`: by the provider, against an answer. `text` says why."""
+    """`claims.appeal`: the provider appeals against a decision. `text` gives the grounds."""
 
     claim: fields.Id
     text: fields.Letter
 
 
 class Void(codec.Wire, frozen=True):
-    """`claims.void`: by the provider: it should not have been sent. What was paid for it is owed."""
+    """`claims.void`: the provider voids a claim that was submitted in error. Any payment for it is owed back."""
 
     claim: fields.Id
 
 
 class Entry(codec.Wire, frozen=True):
-    """A claim that is paid, or for which the payer takes `back` what it had paid."""
+    """A claim in a payment. If `back` is set, the payer recoups an earlier payment for it."""
 
     claim: fields.Id
     back: Annotated[bool, fields.CLOSED]
 
 
 class Money(codec.Wire, frozen=True):
-    """What moved on the ledger for a payment, named by it (`contracts.kernel.payments`)."""
+    """The ledger transfer for a payment, whose reference is the payment's id (`contracts.kernel.payments`)."""
 
-    currency: Annotated[codec.Bytes16, fields.Why("which money moved: a payment rests on a fact about it")]
+    currency: Annotated[
+        codec.Bytes16, fields.Why("the currency of the transfer: a payment consumes the attestation of it")
+    ]
     amount: Annotated[
-        int, msgspec.Meta(ge=1, le=codec.UINT_MAX), fields.Why("a sum of many claims: it names none")
+        int,
+        msgspec.Meta(ge=1, le=codec.UINT_MAX),
+        fields.Why("a total over many claims: it identifies none of them"),
     ]
 
 
 class Pay(codec.Wire, frozen=True):
-    """`claims.pay`: by the payer, to one provider, for all of these claims or for none. `text` lists the sums. Without
-    `money` it is paid outside of the ledger, or more is taken back than paid: who has it back, says so."""
+    """`claims.pay`: the payer settles all of these claims with one provider atomically.
+
+    `text` lists the amounts. `money` is absent if the payment is made outside the ledger, or if recoupments exceed
+    it; the payer then records the refund once it has received it.
+    """
 
     payment: fields.Id
     provider: fields.Who
@@ -197,7 +220,10 @@ class Pay(codec.Wire, frozen=True):
 
 
 class Clear(codec.Wire, frozen=True):
-    """`claims.clear`: by anybody, of claims whose time here is over: a short receipt stays. Others are left alone."""
+    """`claims.clear`: any member replaces claims past their retention period with short settlement records.
+
+    Other claims in the list are skipped.
+    """
 
     claims: Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=CLEARED_MAX), fields.ID]
 
@@ -206,7 +232,7 @@ class Clear(codec.Wire, frozen=True):
 
 
 class Coverage(codec.Wire, frozen=True):
-    """A version of a coverage. Payer and place are the key."""
+    """One version of a coverage, keyed by the payer and the version's opaque name."""
 
     key: fields.SigningKey
     text: fields.Letter
@@ -214,9 +240,11 @@ class Coverage(codec.Wire, frozen=True):
 
 
 class Claim(codec.Wire, frozen=True):
-    """A claim. `answer_by` is when the payer's time is over; `appealed` the same for an appeal, while one is open.
-    `owed`: it was paid, and the payer gets that back. Of an authorisation, `granted` units of each service, and `used`
-    ones."""
+    """The ledger state of a claim or a prior authorisation.
+
+    `answer_by` is the payer's deadline, and `appealed` is the deadline of an open appeal. `owed` means that a
+    payment is due back to the payer. For an authorisation, `granted` and `used` count the units of each service.
+    """
 
     provider: fields.Who
     payer: fields.Who
@@ -239,14 +267,17 @@ class Claim(codec.Wire, frozen=True):
 
 
 class Billed(codec.Wire, frozen=True):
-    """The claims for one service, one for each payer, in their order. Provider and mark are the key: what others
-    write under a mark that they saw is theirs."""
+    """The claims for one service, one for each payer in order.
+
+    The key includes the provider as well as the nullifier, so another provider cannot block a nullifier that it has
+    seen.
+    """
 
     claims: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=PAYERS_MAX), fields.LIST]
 
 
 class Payment(codec.Wire, frozen=True):
-    """That claims were paid together; `text` lists the sums."""
+    """A record that several claims were paid together. `text` is the digest of the encrypted remittance."""
 
     payer: fields.Who
     provider: fields.Who
@@ -255,18 +286,20 @@ class Payment(codec.Wire, frozen=True):
 
 
 class Settled(codec.Wire, frozen=True):
-    """What stays of a claim: who was to pay, how it ended, and a hash of how it stood, against which a kept copy is
-    checked. That payer is not billed for the service again."""
+    """The record that remains of a cleared claim: its payer, its final status and a hash to verify archived copies.
+
+    It prevents the service from being billed to that payer again.
+    """
 
     payer: fields.Who
     state: Annotated[State, fields.CLOSED]
     digest: Annotated[
-        codec.Bytes32, fields.Why("a tagged hash of an entry that is gone: kept copies are held against it")
+        codec.Bytes32, fields.Why("a tagged hash of a removed entry, used to verify archived copies")
     ]
 
 
 class Changed(codec.Wire, frozen=True):
-    """The data of `claims.changed`. `appealed`: an appeal is open. `payment` is where one made the change."""
+    """The data of `claims.changed`. `appealed` marks an open appeal, and `payment` is set if a payment caused it."""
 
     claim: fields.Id
     use: Annotated[Use, fields.CLOSED]
@@ -275,105 +308,113 @@ class Changed(codec.Wire, frozen=True):
     payment: fields.Id | None
 
 
-# --- refusals -------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 ANSWERED: Final = Refusal(
-    "claims.answered_before", "The payer has answered this claim.", "A provider who disagrees appeals."
+    "claims.answered_before",
+    "The payer has already adjudicated this claim.",
+    "If the provider disagrees with the decision, it can appeal.",
 )
 BILLED: Final = Refusal(
     "claims.billed_before",
-    "A service of this claim is billed to this payer already.",
-    "Look for the earlier claim: replace it, or send what was denied again. It may be this very one.",
+    "A service on this claim has already been billed to this payer.",
+    "Find the earlier claim, which may be this same one. Replace it, or resubmit it if it was denied.",
 )
 BILLED_TO_ANOTHER: Final = Refusal(
     "claims.billed_to_another_payer",
-    "A service of this claim is billed to another payer, and this one is billed as if it were the only one.",
-    "Wait for the first payer's answer, and name it.",
+    "A service on this claim has been billed to another payer, but this claim does not refer to that claim.",
+    "Wait for the first payer's response, and refer to it in this claim.",
 )
 CLAIM_TAKEN: Final = Refusal(
-    "claims.taken", "A claim has this id already.", "Look at it: it may be this very one."
+    "claims.taken",
+    "A claim with this id already exists.",
+    "Check the existing claim: yours may already have been submitted.",
 )
 EARLIER_SILENT: Final = Refusal(
     "claims.first_payer_silent",
-    "The payer before this one has not answered.",
-    "Wait for its answer, and name it.",
+    "The previous payer has not yet adjudicated its claim.",
+    "Wait for its response, and refer to it in this claim.",
 )
 LATER_STANDS: Final = Refusal(
     "claims.later_payer",
-    "A later payer's claim rests on what this payer answered.",
-    "Void that claim first, and send it again once this payer has answered anew.",
+    "A claim to a subsequent payer depends on this payer's decision.",
+    "Void that claim first, and resubmit it after this payer has decided again.",
 )
 NOTHING_OWED: Final = Refusal(
     "claims.nothing_to_take_back",
-    "Nothing was paid for this claim, or the claim stands, or the payer has it back.",
-    "Only what was paid for a claim that was voided, replaced or won on appeal is taken back, once.",
+    "There is nothing to recoup: the claim was not paid, is still valid, or has already been refunded.",
+    "Recoup a payment only once, and only for a claim that was voided, replaced or won on appeal.",
 )
 NOTHING_TO_CLEAR: Final = Refusal(
     "claims.nothing_to_clear",
-    "None of these claims is over.",
-    "A claim stands 400 days after its last change.",
+    "None of these claims is closed and past its retention period.",
+    "Wait until 400 days after the claim's last change.",
 )
 NOT_AN_INSTITUTION: Final = Refusal(
     "claims.not_an_institution",
-    "Claims go from one institution of the network to another.",
-    "Name an institution that is a member, and active.",
+    "The provider and the payer must both be institutions in the network.",
+    "Choose an active member institution.",
 )
 NOT_DENIED: Final = Refusal(
     "claims.not_denied",
-    "Only a claim that was denied, or failed, is sent again.",
-    "Replace the other, or void it.",
+    "The claim's status does not allow this: only a denied or failed claim can be resubmitted.",
+    "Replace or void the claim instead.",
 )
 NOT_GRANTED: Final = Refusal(
-    "claims.not_granted", "Nothing was granted on this claim, or not yet.", "The payer answers it first."
+    "claims.not_granted", "This claim has not been approved.", "The payer must approve it first."
 )
 NOT_THE_PAYER: Final = Refusal(
-    "claims.not_the_payer", "The claim is for another payer.", "That one answers it."
+    "claims.not_the_payer",
+    "The claim is addressed to another payer.",
+    "Only that payer can adjudicate or pay it.",
 )
 NOT_THE_PROVIDER: Final = Refusal(
-    "claims.not_the_provider", "The claim is another provider's.", "That one changes it."
+    "claims.not_the_provider", "The claim belongs to another provider.", "Only that provider can change it."
 )
 PAID_BEFORE: Final = Refusal(
     "claims.paid_before",
-    "This claim was paid.",
-    "Leave it out. The whole payment was refused, and nothing is booked.",
+    "This claim has already been paid.",
+    "Remove it from the payment and try again. The whole payment was rejected, and nothing was recorded.",
 )
 PLACE_TAKEN: Final = Refusal(
     "claims.place_taken",
-    "This version of the coverage is there already.",
-    "Look at it, and write the next one.",
+    "This version of the coverage already exists.",
+    "Fetch the latest version, then publish the next one.",
 )
 REPLACED: Final = Refusal(
     "claims.replaced_before",
-    "The claim was replaced, sent again or voided.",
-    "Change the claim that took its place.",
+    "The claim has already been replaced, resubmitted or voided.",
+    "Change the claim that replaced it.",
 )
 TOO_MANY_PAYERS: Final = Refusal(
-    "claims.too_many_payers", "Four payers were asked for one service.", "Four is the limit."
+    "claims.too_many_payers",
+    "This service has already been billed to four payers.",
+    "A service cannot be billed to more than four payers.",
 )
 UNCONFIRMED: Final = Refusal(
     "claims.unconfirmed",
-    "The evidence is missing, or served another claim.",
-    "The patient, or a third party, confirms each service once.",
+    "The evidence for the service is missing, or another claim has used it.",
+    "Obtain a confirmation from the patient or a third party. Each confirmation supports one claim.",
 )
 UNITS_USED: Final = Refusal(
     "claims.units_used_up",
-    "Less than that is left of the authorisation.",
-    "Bill what is left, or ask the payer for more.",
+    "The prior authorisation has fewer units left than this claim uses.",
+    "Bill the remaining units, or ask the payer to authorise more.",
 )
 UNKNOWN: Final = Refusal(
     "claims.unknown",
-    "There is no such claim, or only its receipt is left.",
-    "Compare the number and the network.",
+    "The claim does not exist, or it has been cleared from the ledger.",
+    "Check the claim number and that you are using the right network.",
 )
 UNPAID: Final = Refusal(
     "claims.unpaid",
-    "No money moved for this payment: not this sum, in this currency, to this receiver, under its name.",
-    "Transfer it in the same transaction. `consilium claims pay` does.",
+    "The ledger has no transfer that matches this payment's amount, currency, receiver and reference.",
+    "Transfer the money in the same transaction, as `consilium claims pay` does.",
 )
 WITHOUT_AUTHORISATION: Final = Refusal(
     "claims.no_authorisation",
-    "The authorisation is for another provider or payer, or was not granted.",
-    "Ask the payer for one (`consilium claims submit`).",
+    "The prior authorisation is for another provider or payer, or it was not approved.",
+    "Request one from the payer with `consilium claims submit`.",
 )
 
 COVERAGES: Final = application_slot("claims", "coverages", (ID_BYTES, ID_BYTES), Coverage, 80)
@@ -384,7 +425,7 @@ SETTLED: Final = application_slot("claims", "settled", (ID_BYTES,), Settled, 64)
 CHANGED: Final = EventKind("claims.changed", Changed)
 CONFIRMED: Final = FactKind("claims.confirmed")
 FREED: Final = FactKind("claims.freed")
-"""Evidence that served a claim which was voided."""
+"""The attestation that a voided claim's evidence can be used again."""
 
 _READERS: Final = ("provider", "payer", "key")
 COVERAGE_LETTER: Final = LetterKind(COVERAGES, digest="text", readers=("key",))
@@ -397,41 +438,41 @@ _STANDS: Final = ("granted", "open", "paid", "pended")
 _ENDED: Final = ("replaced", "resent", "voided")
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries for other modules ----------------------------------------------------------------------------------------
 
 
 def confirmed_by(key: bytes) -> bytes:
-    """What the fact is about that a slip's key confirms (16 bytes)."""
+    """Return the 16-byte subject of the attestation that a service confirmation with this key makes."""
     return bytes(_CONFIRMED.digest(key)[:ID_BYTES])
 
 
 def evidence_of(evidence: Evidence) -> bytes:
-    """How a claim names the evidence that it used up (16 bytes)."""
+    """Return the 16-byte hash under which a claim records the evidence that it consumed."""
     return bytes(_EVIDENCE.digest(codec.encode(evidence))[:ID_BYTES])
 
 
 def settled_digest(claim: Claim) -> Digest:
-    """What the receipt of a claim says of how it stood."""
+    """Return the hash of a claim's final state, as stored in its settlement record."""
     return _SETTLED.digest(codec.encode(claim))
 
 
 def claim_of(point: bytes | None, name: bytes) -> bytes:
-    """The id of a claim (16 bytes) that the provider with this point names so."""
+    """Derive a claim's 16-byte id from the provider's public point and the claim's name."""
     return bytes(_CLAIM.digest(point or b"", name)[:ID_BYTES])
 
 
 def units_left(claim: Claim) -> list[int]:
-    """How many units of each service an authorisation has left."""
+    """Return the remaining units of each service in an authorisation."""
     return [max(granted - used, 0) for granted, used in zip(claim.granted, claim.used, strict=True)]
 
 
 def stands(claim: Claim) -> bool:
-    """Whether a claim holds its lines and units."""
+    """Return whether a claim is active, so that it still reserves its lines and authorised units."""
     return claim.state in _STANDS or claim.appealed is not None
 
 
 def is_over(claim: Claim) -> bool:
-    """Whether nobody waits for anything: a payer that says nothing does not end a claim."""
+    """Return whether no decision, payment or refund is outstanding. A missed deadline does not close a claim."""
     is_due = claim.use == "claim" and claim.state in ("granted", "open", "pended")
     return not (is_due or claim.owed or claim.appealed is not None)
 
@@ -449,7 +490,7 @@ def _cover(body: Cover, context: OperationContext) -> None:
 
 def _confirm(body: Confirm, context: OperationContext) -> None:
     if body.act is None or body.act.carrier is None:
-        raise UNCONFIRMED("the patient's slip names nobody who may hand it in")
+        raise UNCONFIRMED("the patient's confirmation does not name the provider that may submit it")
     carried.require(
         body.act, "claims.confirm", msgspec.structs.replace(body, act=None), body.key, context, once=True
     )
@@ -461,7 +502,7 @@ def _submit(body: Submit, context: OperationContext) -> None:
         _require_institution(one, context)
     known = identity.IDENTITIES.get(context.state, context.sender)
     if body.claim != claim_of(known.author_point if known else None, body.name):
-        raise NOT_THE_PROVIDER("the claim's id is not made of this provider's name")
+        raise NOT_THE_PROVIDER("the claim's id is not derived from this provider's key and the claim's name")
     if CLAIMS.get(context.state, body.claim) or SETTLED.get(context.state, body.claim):
         raise CLAIM_TAKEN(body.claim.hex())
     if body.after is not None:
@@ -504,9 +545,9 @@ def _answer(body: Answer, context: OperationContext) -> None:
         raise ANSWERED(claim.state)
     is_upheld = body.outcome == "upheld"
     if is_upheld != (claim.appealed is not None and body.outcome not in ("granted", "pended")):
-        raise ANSWERED("an appeal is granted, or the answer before it upheld")
+        raise ANSWERED("only an appeal can be upheld, and an appeal cannot be denied or failed")
     if body.units and (claim.use == "claim" or body.outcome != "granted"):
-        raise NOT_GRANTED("units are granted with an authorisation")
+        raise NOT_GRANTED("units can be given only when an authorisation is approved")
     after = msgspec.structs.replace(claim, reply=body.text)
     match body.outcome:
         case "upheld":
@@ -528,12 +569,12 @@ def _answer(body: Answer, context: OperationContext) -> None:
 def _appeal(body: Appeal, context: OperationContext) -> None:
     claim = _own(body.claim, context)
     if claim.appealed is not None or claim.state not in ("denied", "granted", "paid"):
-        raise NOT_DENIED("only an answer is appealed against, and one appeal is open at a time")
+        raise NOT_DENIED("only a decided claim can be appealed, and only one appeal can be open")
     for line in dict.fromkeys(claim.lines):
         context.charge(LINE_WEIGHT)
         billed = LINES.get(context.state, context.sender, line)
         if billed is None or body.claim not in billed.claims:
-            raise BILLED("since it was denied, another claim was sent for a service of this one")
+            raise BILLED("another claim for one of its services was submitted after this claim was denied")
         later = billed.claims[billed.claims.index(body.claim) + 1 :]
         if any(_still_stands(one, context) for one in later):
             raise LATER_STANDS()
@@ -583,11 +624,11 @@ def _clear(body: Clear, context: OperationContext) -> None:
         raise NOTHING_TO_CLEAR()
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def _correct(corrects: Corrects, context: OperationContext) -> Claim:
-    """End the claim whose place another takes. Returns it as it was."""
+    """Close the claim that a correction supersedes, and return its previous state."""
     earlier = _own(corrects.claim, context)
     if corrects.how == "resends" and (
         earlier.state not in ("denied", "failed") or earlier.appealed is not None
@@ -611,7 +652,7 @@ def _end(
 
 
 def _bill(line: bytes, body: Submit, context: OperationContext) -> None:
-    """Put a claim among those for one service, if it may be there."""
+    """Add the claim to the list for one nullifier, rejecting duplicate billing and a wrong order of payers."""
     context.charge(LINE_WEIGHT)
     billed = LINES.get(context.state, context.sender, line)
     known = [] if billed is None else billed.claims
@@ -645,7 +686,7 @@ def _payer_of(identifier: bytes, context: OperationContext) -> bytes | None:
 
 
 def _use_evidence(evidence: Evidence, context: OperationContext) -> bytes:
-    """Use up a fact, or what a voided claim gave back."""
+    """Consume an attestation, or reuse evidence that a voided claim released. Return the evidence's hash."""
     named = evidence_of(evidence)
     if FREED.stands(context.state, context.time_ms, context.sender, named):
         FREED.use_up(context, context.sender, named, UNCONFIRMED)
@@ -657,7 +698,7 @@ def _use_evidence(evidence: Evidence, context: OperationContext) -> bytes:
 
 
 def _require_answered(identifier: bytes, context: OperationContext) -> None:
-    """That an earlier payer answered a claim, of which only the receipt may be left."""
+    """Check that the previous payer has adjudicated this claim. A cleared claim counts as adjudicated."""
     if SETTLED.get(context.state, identifier) is not None:
         return
     earlier = _own(identifier, context)
@@ -673,7 +714,7 @@ def _paid(claim: Claim) -> Claim:
     if claim.use != "claim" or claim.state != "granted":
         raise NOT_GRANTED(claim.state)
     if claim.owed:
-        raise PAID_BEFORE("what was paid for it before is taken back first")
+        raise PAID_BEFORE("the earlier payment for it must be recouped first")
     return msgspec.structs.replace(claim, state="paid")
 
 
@@ -694,7 +735,7 @@ def _take_units(claim: Claim, context: OperationContext) -> None:
             raise WITHOUT_AUTHORISATION(used.authorisation.hex())
         free = units_left(known)[used.service] if used.service < len(known.used) else 0
         if used.units > free:
-            raise UNITS_USED(f"{free} are left")
+            raise UNITS_USED(f"units left: {free}")
         _use(used, used.units, known, context)
 
 
@@ -706,7 +747,7 @@ def _give_units_back(claim: Claim, context: OperationContext) -> None:
 
 
 def _use(used: Used, units: int, known: Claim, context: OperationContext) -> None:
-    """Count units of an authorisation, which lasts for as long as it is used."""
+    """Adjust an authorisation's used units, and extend its retention period."""
     context.charge(LINE_WEIGHT)
     counted = [one + (units if place == used.service else 0) for place, one in enumerate(known.used)]
     kept = msgspec.structs.replace(known, used=counted, until_ms=context.time_ms + KEPT_MS)
@@ -714,7 +755,7 @@ def _use(used: Used, units: int, known: Claim, context: OperationContext) -> Non
 
 
 def _put(identifier: bytes, claim: Claim, context: OperationContext, *, by: bytes | None = None) -> None:
-    """Write a claim that changed, and tell it."""
+    """Store a changed claim, extend its retention period and emit `claims.changed`."""
     kept = msgspec.structs.replace(claim, until_ms=context.time_ms + KEPT_MS)
     CLAIMS.put(context.state, kept, identifier)
     changed = Changed(identifier, claim.use, claim.state, claim.appealed is not None, by)

@@ -1,4 +1,4 @@
-"""`consilium demo claims`: a visit that two insurers pay for together, once, and the patient reads all of it."""
+"""The `consilium demo claims` demo: two insurers share the cost of a visit, and the patient reads both claims."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ BILLED: Final = "150 USD"
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo. Each step is printed after it has happened."""
     teller = stage.teller
     async with demo_actors.temporary_stores(Book, WEST) as books:
         clinic, north, south = (Party(*pair) for pair in zip(stage.sessions[:WEST], books, strict=True))
@@ -39,47 +39,51 @@ async def tell(stage: Stage) -> None:
         teller.heading("Two insurers cover a patient")
         cards = [await _cover(payer, person, today) for payer in (north, south)]
         teller.tell(
-            f"{PATIENT}, an invented patient, is with {INSTITUTIONS[NORTH]}, and {INSTITUTIONS[SOUTH]} adds to it. "
-            "Both have published what they pay for. She has a card of each, and shows this at a counter:"
+            f"{PATIENT}, a fictional patient, has {INSTITUTIONS[NORTH]} as her primary insurer and "
+            f"{INSTITUTIONS[SOUTH]} as her secondary. Both have published their plans. She has a member card "
+            "from each, and shows this code at the clinic:"
         )
         teller.row(cards[0].shown.code)
 
-        teller.heading("A visit is billed, and answered by the published plan")
+        teller.heading("A visit is billed and adjudicated under the published plan")
         first = await _send(clinic, await _bill(clinic, cards[0], today))
         teller.tell(
-            f"{INSTITUTIONS[CLINIC]} asks {INSTITUTIONS[NORTH]} for {BILLED}. Every node knows that it asks for "
-            "something, and none what was done, for whom, or for how much."
+            f"{INSTITUTIONS[CLINIC]} bills {INSTITUTIONS[NORTH]} for {BILLED}. Every node sees that there is "
+            "a claim, but none sees the service, the patient or the amount."
         )
         first = await _settle(teller, clinic, north, first)
 
-        teller.heading("Nobody pays twice")
-        teller.tell(f"The clinic bills the same visit to {INSTITUTIONS[SOUTH]}, as if nobody had paid:")
+        teller.heading("A service cannot be paid twice")
+        teller.tell(
+            f"The clinic bills the same visit to {INSTITUTIONS[SOUTH]} without mentioning the first payment:"
+        )
         await stage.refused(_send(clinic, await _bill(clinic, cards[1], today)), "claims")
-        teller.tell("It sends the first answer along, and asks for the rest:")
+        teller.tell("It attaches the first insurer's response and bills the remainder:")
         known = await (await clinic.office()).billing.take(cards[1].shown)
         await _settle(teller, clinic, south, await _send(clinic, parsers.onwards(first, known, today)))
 
-        teller.heading("She reads all of it")
+        teller.heading("The patient reads her claims")
         teller.tell(
-            f"With her cards she asks any node, here that of {INSTITUTIONS[WEST]}. She has no account there."
+            f"With her cards she can query any node, such as that of {INSTITUTIONS[WEST]}. She needs no "
+            "account there."
         )
         for card, payer in zip(cards, INSTITUTIONS[NORTH:WEST], strict=True):
             await _read(stage, card, payer)
 
 
 class Party(NamedTuple):
-    """An institution with its book."""
+    """An institution's session and its local claims database."""
 
     session: Session
     book: Book
 
     async def office(self) -> Office:
-        """What it knows now."""
+        """Synchronise the database with the ledger and return the institution's context."""
         return await opened_with(self.session, self.book)
 
 
 async def _cover(payer: Party, person: bytes, today: date) -> Card:
-    """With a published plan, since the beginning of the year."""
+    """Publish a plan that applies from the start of the year, and cover the patient under it."""
     example = json.loads(files(f"{__package__}.plans").joinpath(f"{PLAN}.json").read_bytes())
     raw = json.dumps({**example, "from": f"{today.year}-01-01"}).encode()
     plan, _ = await documents.publish(payer.session, raw, "plan.silver", 1, "application/json")
@@ -88,7 +92,7 @@ async def _cover(payer: Party, person: bytes, today: date) -> Card:
 
 
 async def _bill(clinic: Party, card: Card, today: date) -> Bill:
-    """A visit today, for whom the card shows."""
+    """Build a claim for a visit today by the card's holder."""
     desk = (await clinic.office()).billing
     known = await desk.take(card.shown)
     plan = await desk.plans.on(known.text.plan, today)
@@ -101,7 +105,7 @@ async def _send(clinic: Party, bill: Bill) -> KnownClaim:
 
 
 async def _settle(teller: Teller, clinic: Party, payer: Party, sent: KnownClaim) -> KnownClaim:
-    """The payer answers by its plan, and pays. Returns the claim as the clinic has it then."""
+    """Have the payer adjudicate the claim under its plan and pay it. Return the clinic's updated copy."""
     office = await payer.office()
     claim, desk = await office.book.claim(sent.id), office.paying
     if claim is None:
@@ -124,7 +128,7 @@ async def _read(stage: Stage, card: Card, payer: str) -> None:
         raise Refused("demo.failed", "the patient does not see the paid claim")
     for one in found:
         if one.bill is None or one.reply is None:
-            raise Refused("demo.failed", "the claim's text is not to be had")
+            raise Refused("demo.failed", "the claim's private data is not available")
         said = explanations.told(
             one.bill.bill,
             one.state,

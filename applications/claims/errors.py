@@ -1,6 +1,6 @@
-"""What clients of claims refuse beside the contract: before they sign, or once they opened what others sealed.
+"""Errors that the claims client raises, either before it signs or after it decrypts another party's document.
 
-Where the contract has a code for the same reason, clients raise that one.
+If the contract has an error code for the same condition, the client raises that code instead.
 """
 
 from __future__ import annotations
@@ -11,178 +11,187 @@ from consilium.contracts.api import Refusal, declared
 
 ANOTHERS_BOOK: Final = Refusal(
     "claims.anothers_book",
-    "The file is the book of another institution.",
-    "Name your own with `--book`, or take another folder.",
+    "This claims database belongs to another institution.",
+    "Give your own database with `--book`, or use another folder.",
 )
 AUTHORISATION_OVER: Final = Refusal(
     "claims.authorisation_over",
-    "The service was given before or after the days that were authorised.",
-    "Compare the day of the service, or ask the payer for another authorisation.",
+    "The date of service is outside the period of the prior authorisation.",
+    "Check the date of service, or ask the payer for a new authorisation.",
 )
 BAD_CODE: Final = Refusal(
     "claims.bad_code",
-    "This is not the code of a patient's card.",
-    "Compare it with the card: 28 letters and digits in groups of four. The message says what is wrong.",
+    "This is not a valid member card code.",
+    "Check it against the card: 28 letters and digits in groups of four. The message gives the details.",
 )
 BAD_DOCUMENT: Final = Refusal(
     "claims.bad_document",
-    "This is no document about claims in FHIR R4, or not what was asked for.",
+    "The file is not FHIR R4, or it does not contain the expected claims resource.",
     "Export a Coverage, Claim, ClaimResponse or PaymentReconciliation as FHIR R4. The message says what was found.",
 )
 BAD_FIGURES: Final = Refusal(
     "claims.bad_figures",
-    "This is no file of a payer's yearly figures, or what it was made from does not stand in it.",
-    "Take the file as the payer published it. The message says what was found.",
+    "This is not a payer's file of yearly prior authorisation metrics, or it does not name its source "
+    "blocks.",
+    "Use the file exactly as the payer published it. The message says what was found.",
 )
 BAD_MEMBER: Final = Refusal(
     "claims.bad_member",
-    "A member of the FHIR resource cannot be used.",
-    "The message names the member: correct it in the system that wrote it.",
+    "An element of the FHIR resource is invalid or unsupported.",
+    "Correct the element that the message names, in the system that exported the resource.",
 )
 BAD_MOVE: Final = Refusal(
     "claims.bad_move",
-    "This is no file with which a patient changes payers, or it was damaged on its way.",
-    "Take the file as it was written, and send it again.",
+    "This is not a payer-to-payer transfer file, or it was damaged in transit.",
+    "Send the original file again without modifying it.",
 )
 BAD_PLAN: Final = Refusal(
     "claims.bad_plan",
-    "This is no plan that everybody would understand alike.",
-    "The message has the line, and what to write there. Compare it with the examples in applications/claims/plans.",
+    "The benefit plan file is invalid or ambiguous.",
+    "Correct the line that the message names. There are examples in applications/claims/plans.",
 )
 BAD_SLIP: Final = Refusal(
     "claims.bad_slip",
-    "This is no file with which a patient confirms a visit, or it was damaged on its way.",
-    "Ask the patient for it again: `consilium claims slip`.",
+    "This is not a patient's service confirmation file, or it was damaged in transit.",
+    "Ask the patient to create it again with `consilium claims slip`.",
 )
 BOOK_UNUSABLE: Final = Refusal(
     "claims.book_unusable",
-    "The institution's book of claims cannot be read or written.",
-    "The message has the system's reason: a full disk, a missing folder, rights. Or take the copy of your backup.",
+    "The institution's local claims database cannot be read or written.",
+    "Fix the cause that the message gives, such as a full disk, a missing folder or permissions, or restore "
+    "a backup.",
 )
 FOR_THE_FUTURE: Final = Refusal(
     "claims.for_the_future",
-    "A service is billed whose day has not come.",
-    "Send the claim afterwards, or ask for an authorisation.",
+    "The claim bills a service whose date is in the future.",
+    "Submit the claim after the service, or request prior authorisation.",
 )
 FORGED_MARK: Final = Refusal(
     "claims.forged_mark",
-    "The claim's lines are not those for which the ledger has marks.",
-    "The payer answers that the claim failed, and the provider sends it again with its own wallet.",
+    "The claim's lines do not match the duplicate-billing markers (nullifiers) that the provider put on the "
+    "ledger.",
+    "The payer should mark the claim as failed, and the provider should resubmit it with its own wallet.",
 )
 MORE_THAN_ALLOWED: Final = Refusal(
     "claims.more_than_allowed",
-    "More would be paid than the price that the first payer accepted.",
-    "The next payer pays at most what is left of that price.",
+    "The payments would exceed the amount that the first payer allowed.",
+    "A subsequent payer can pay at most the unpaid part of the allowed amount.",
 )
 MORE_THAN_BILLED: Final = Refusal(
     "claims.more_than_billed",
-    "The answer grants more than was billed.",
-    "The payer compares its answer with the claim. A provider who billed too little replaces the claim.",
+    "The payer's response approves more than was billed.",
+    "The payer should check its response against the claim. If the provider billed too little, it should "
+    "replace the claim.",
 )
 MOVE_ELSEWHERE: Final = Refusal(
     "claims.move_elsewhere",
-    "The file is for another payer.",
-    "A patient's request goes to the payer whose card it is, and what that one knows to the payer whom it names.",
+    "This transfer file is addressed to another payer.",
+    "Send the patient's request to the payer that issued their card, and the history to the new payer that "
+    "the request names.",
 )
 MOVE_NOT_ASKED: Final = Refusal(
     "claims.move_not_asked",
-    "No patient asks for this now: the request is not signed with the card, or its time is over.",
-    "The patient asks again: `consilium claims ask-move`.",
+    "The patient's transfer request has expired or was not signed with their member card.",
+    "Ask the patient to make a new request with `consilium claims ask-move`.",
 )
 MOVE_NOT_SIGNED: Final = Refusal(
     "claims.move_not_signed",
-    "The payer whom the file names has not signed it.",
-    "Ask that payer for it again.",
+    "The claims history was not signed by the payer that it names.",
+    "Ask that payer to export it again.",
 )
 MOVE_OF_ANOTHER: Final = Refusal(
     "claims.move_of_another",
-    "The file is about another patient than this coverage.",
-    "Name the coverage of the patient who asked for it.",
+    "The claims history is for a different patient from this coverage.",
+    "Give the coverage of the patient who requested the transfer.",
 )
 NOTHING_ASKED: Final = Refusal(
     "claims.nothing_asked",
-    "The claim has no service, or asks for money without a sum.",
-    "Export it with its services, and with what is asked for each: `Claim.item` and `net`.",
+    "The claim has no service lines, or it requests payment without an amount.",
+    "Export the claim with its services and the charge for each: `Claim.item` and `net`.",
 )
 NOT_COVERED: Final = Refusal(
     "claims.not_covered",
-    "The patient has no coverage with this payer on the day of the service, or it is somebody else's.",
-    "Compare the days and the card. If the patient has another payer, send the claim there.",
+    "The patient is not covered by this payer on the date of service, or the coverage is another person's.",
+    "Check the dates and the member card. If the patient has another payer, send the claim there.",
 )
 NOT_SIGNED: Final = Refusal(
     "claims.not_signed",
-    "An earlier payer's answer was not signed by that payer.",
-    "The provider sends the claim again with the answer as it came.",
+    "The attached response from a previous payer does not have that payer's signature.",
+    "The provider should resubmit the claim with the unmodified response.",
 )
 NO_REASON: Final = Refusal(
     "claims.no_reason",
-    "Something is denied, and no reason is given.",
-    "The payer names it: `adjudication.reason`, or the review's `reasonCode`.",
+    "The response denies a claim or a line without giving a reason.",
+    "The payer must give one in `adjudication.reason` or in the review's `reasonCode`.",
 )
 NO_PLAN: Final = Refusal(
     "claims.no_plan",
-    "The coverage names no published plan, or none that held on the day of the service.",
-    "Answer with a document of your own (`consilium claims answer FILE`), or name a plan when you cover.",
+    "The coverage has no published plan, or no version of the plan applied on the date of service.",
+    "Respond with your own document (`consilium claims answer FILE`), or add a plan to the coverage.",
 )
 NUMBER_TAKEN: Final = Refusal(
     "claims.sent_before",
-    "Another claim was sent with this number.",
-    "If it is the same claim, nothing is left to do. Otherwise give it a number of its own.",
+    "A claim with this number has already been submitted.",
+    "If it is the same claim, no action is needed. Otherwise give it a new number.",
 )
 OTHER_COPY: Final = Refusal(
     "claims.other_copy",
-    "The copy is not what the ledger had of this claim.",
-    "Take the copy that was made after the claim's last change. The message says what differs.",
+    "The archived copy does not match the ledger's record of this claim.",
+    "Use a copy that was made after the claim's last change. The message says what differs.",
 )
 OTHER_CURRENCY: Final = Refusal(
     "claims.other_currency",
-    "One document has sums in two currencies, or an answer has another than its claim.",
-    "Write a claim for each currency. Nobody here knows a rate between them.",
+    "The document mixes two currencies, or a response uses a different currency from its claim.",
+    "Submit a separate claim for each currency. Amounts are never converted.",
 )
 SUMS_DIFFER: Final = Refusal(
     "claims.sums_differ",
-    "A total and its parts do not agree.",
-    "The message has both. Correct the document in the system that wrote it: nothing is paid on it until then.",
+    "A total does not match the sum of its parts.",
+    "The message shows both amounts. Correct the document in the system that exported it. It cannot be paid "
+    "until then.",
 )
 TOO_LATE: Final = Refusal(
     "claims.too_late",
-    "The time in which this service could be billed is over.",
-    "Ask the payer whether it makes an exception; the plan says how long providers have.",
+    "The filing deadline for this service has passed.",
+    "Ask the payer for an exception. The plan states the filing deadline.",
 )
 TOO_LONG: Final = Refusal(
     "claims.too_long",
-    "The document with all that belongs to it is too long for a sealed text.",
-    "Leave attachments out: records belong into the patient's chart, and the payer asks for them there.",
+    "The document and the resources that it refers to exceed the size limit for private data.",
+    "Remove the attachments. Clinical records belong in the patient's chart, where the payer can request "
+    "them.",
 )
 TOO_MANY_LINES: Final = Refusal(
     "claims.too_many_lines",
-    "The document has more lines than a claim, an answer or a payment may have.",
-    "Write several instead. The message says how many lines one may have.",
+    "The claim, response or payment has too many lines.",
+    "Split it into several documents. The message gives the limit.",
 )
 UNKNOWN_CARD: Final = Refusal(
     "claims.unknown_card",
-    "The coverage is not known here.",
-    "Read the patient's card first: `consilium claims card`. With `--called` it takes what your system calls it.",
+    "This coverage is not registered at your institution.",
+    "Register the patient's card with `consilium claims card`. Add `--called` to link your own system's "
+    "identifier.",
 )
 UNKNOWN_CLAIM: Final = Refusal(
     "claims.unknown_claim",
-    "No claim is known here by what the document calls it, or several are.",
-    "Fetch what came in (`consilium claims list`), or name the claim by its id on the ledger.",
+    "The identifier matches no claim in your database, or more than one.",
+    "Fetch new claims with `consilium claims list`, or use the claim's ledger id.",
 )
 UNKNOWN_PAYMENT: Final = Refusal(
     "claims.unknown_payment",
-    "No payment is known here by this name, or several are.",
-    "`consilium claims remittance` lists those that are.",
+    "The identifier matches no payment in your database, or more than one.",
+    "List the payments with `consilium claims remittance`.",
 )
 UNREADABLE: Final = Refusal(
     "claims.unreadable",
-    "The sealed text does not open, or does not say what it should.",
-    "Check that the card is this patient's, for this payer. Otherwise ask who sealed it to send it again.",
+    "The private data cannot be decrypted, or its content is not what was expected.",
+    "Check that the card is for this patient and this payer. If it is, ask the sender to send the data "
+    "again.",
 )
 YEAR_UNKNOWN: Final = Refusal(
     "claims.year_unknown",
-    "This node does not have all blocks that the figures are made from.",
-    "Ask a node that has the whole year; the message says what is missing here.",
+    "This node does not have all of the blocks that are needed to compute the metrics.",
+    "Use a node that has the whole year. The message says what is missing.",
 )
 
 REFUSALS: Final = declared(

@@ -1,4 +1,4 @@
-"""`consilium accounts`: money of institutions and their programmes, and vouchers for people, in a few words each."""
+"""The `consilium accounts` commands for payments between institutions and programmes, and vouchers for individuals."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ from consilium.formats import money
 from consilium.ledger.api import UINT_MAX, Refused
 
 MODULES: Final = {"holds": ("show", "pledge", "collect", "waive", "bind", "grant")}
-"""The commands of other modules."""
+"""The commands that other modules define, by module name."""
 
 app = lazy_group("consilium.applications.accounts.cli", MODULES)
 
@@ -61,14 +61,14 @@ Who = Annotated[
     bytes | None,
     argument(
         "WHO",
-        "Whose account: an institution's.",
+        "The institution that owns the account.",
         parser=identity_id,
-        show_default="the institution of the node's folder",
+        show_default="the institution that runs the node",
     ),
 ]
 
 
-# --- issuers and programmes -----------------------------------------------------------------------------------------
+# --- issuers and programmes -------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -78,23 +78,26 @@ Who = Annotated[
 @signed(by=anybody)
 async def open_(
     session: Session,
-    code: Annotated[str, argument("CODE", "Of ISO 4217: USD, EUR.", parser=money.currency_code)],
-    limit: Annotated[str, option("--limit AMOUNT", "So much of it is out at a time, at most.")],
+    code: Annotated[
+        str, argument("CODE", "ISO 4217 currency code, such as USD or EUR.", parser=money.currency_code)
+    ],
+    limit: Annotated[str, option("--limit AMOUNT", "Maximum amount in circulation at any time.")],
 ) -> Answer:
-    """Open a currency, as an institution with the role issuer, which stands for it; said again, with another limit.
+    """Open a currency that your institution backs, or change its limit. Requires the issuer role.
 
-    Whoever has some of it has your word for it. What you pay out is out, and what comes back is not any more.
+    Every balance in the currency is a claim on your institution. Payments that you make put money into circulation,
+    and payments to you take it out.
     """
     digits = money.digits_of(code)
     asked = Sum(*money.with_currency(limit))
     if asked.code not in (None, code):
-        raise Refused("cli.bad_value", f"the limit of {code} is given in {asked.code}")
+        raise Refused("cli.bad_value", f"the limit for {code} must not be given in {asked.code}")
     units = money.minor_units(asked.text, digits)
     if units < 0:
         raise Refused("money.not_positive", limit)
     done = await client.open(session, code, units)
     value = {"currency": code, "id": contract.currency_of(session.identity, code).hex()}
-    told = f"{code} is open: {session.identity.hex()} stands for up to {money.written(units, digits)}"
+    told = f"{code} is open: {session.identity.hex()} backs up to {money.written(units, digits)}"
     return Answer({**value, "limit": money.written(units, digits), **committed(done)}, told)
 
 
@@ -104,12 +107,13 @@ async def open_(
 @signed(by=anybody)
 async def start(
     session: Session,
-    name: Annotated[str, argument("NAME", "What everybody calls it.")],
+    name: Annotated[str, argument("NAME", "Public name of the programme.")],
     until: options.Until,
 ) -> Answer:
-    """Start a programme of your institution, with accounts of its own; said again, with another end.
+    """Start a programme with its own accounts, or change its end date.
 
-    After its end it gets nothing, and what is left in it goes back to the institution alone.
+    After the end date, the programme cannot receive money, and its balance can only be returned to your
+    institution.
     """
     called = parsers.programme_name(name)
     done = await client.start(session, called, until)
@@ -119,7 +123,7 @@ async def start(
     )
 
 
-# --- paying ---------------------------------------------------------------------------------------------------------
+# --- payments ---------------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -142,7 +146,7 @@ async def transfer(
     issuer: Issuer = None,
     note: NoteOption = None,
 ) -> Answer:
-    """Pay another institution, or a programme. Where the line breaks off, type it again: it is paid once."""
+    """Pay another institution or a programme. If the connection fails, repeat the command: it pays only once."""
     receiver = to if programme is None else await parsers.programme(session, to, programme)
     holder, currency, units = await parsers.payer(session, source, asked, issuer, receiver)
     part = contract.Part(receiver, units, None)
@@ -165,19 +169,32 @@ def _awaited(
         str | None,
         option(
             "--fact KIND",
-            "Let the receiver take it once this has happened: prescription.filled, claims.confirmed.",
+            "Let the receiver take the money after an event of this kind, such as prescription.filled or "
+            "claims.confirmed.",
         ),
     ] = None,
-    about: Annotated[bytes | None, option("--about ID", "To what.", parser=identifier("a fact's id"))] = None,
+    about: Annotated[
+        bytes | None,
+        option(
+            "--about ID",
+            "Id of the object that the event concerns.",
+            parser=identifier("the id of the event's subject"),
+        ),
+    ] = None,
     seen_by: Annotated[
         bytes | None,
-        option("--seen-by WHO", "Who tells the ledger so.", parser=identity_id, show_default="the receiver"),
+        option(
+            "--seen-by WHO",
+            "The institution that attests the event on the ledger.",
+            parser=identity_id,
+            show_default="the receiver",
+        ),
     ] = None,
 ) -> tuple[str, bytes, bytes | None] | None:
     if fact is None and about is None and seen_by is None:
         return None
     if fact is None or about is None:
-        raise Refused("cli.bad_value", "a fact has a kind and an id: give --fact and --about")
+        raise Refused("cli.bad_value", "--fact and --about must be given together")
     return fact, about, seen_by
 
 
@@ -200,16 +217,16 @@ async def hold(
     until: options.Until,
     programme: TheirProgramme = None,
     decides: Annotated[
-        Literal["payer", "receiver"], option("--decides", "On whose word the money goes on.")
+        Literal["payer", "receiver"], option("--decides", "Which party can authorise the payout.")
     ] = "payer",
     fact: Annotated[tuple[str, bytes, bytes | None] | None, Made(_awaited)] = None,
     source: Source = None,
     issuer: Issuer = None,
     note: NoteOption = None,
 ) -> Answer:
-    """Set money aside for somebody, until you say that they get it (`take`). What is left at the end comes back.
+    """Reserve money for a receiver until it is paid out with `take`. The remainder is refunded on expiry.
 
-    Until then you cannot have it back, unless its receiver gives it back (`release`).
+    Before the hold expires, you get the money back only if the receiver runs `release`.
     """
     receiver = to if programme is None else await parsers.programme(session, to, programme)
     holder, currency, units = await parsers.payer(session, source, asked, issuer, receiver)
@@ -265,31 +282,31 @@ async def give(
     report: Report,
     asked: Asked,
     until: options.Until,
-    count: Annotated[int, option("--count N", "For so many people.", min=1, max=client.VOUCHERS_MAX)] = 1,
+    count: Annotated[int, option("--count N", "Number of recipients.", min=1, max=client.VOUCHERS_MAX)] = 1,
     each: Annotated[
         str | None,
         option(
             "--each AMOUNT",
-            "Several small ones a person, of so much: each can be spent elsewhere.",
-            show_default="one voucher a person",
+            "Split each recipient's amount into vouchers of this value, which can be spent separately.",
+            show_default="one voucher per recipient",
         ),
     ] = None,
     print_to: Annotated[
         Path | None,
-        option("--print FILE", "Write the vouchers to print, as a page for browsers.", parser=free_path),
+        option("--print FILE", "Write the vouchers to a printable HTML page.", parser=free_path),
     ] = None,
     source: Source = None,
     issuer: Issuer = None,
     note: NoteOption = None,
 ) -> Answer:
-    """Give people money, as vouchers: codes on paper or a phone, which any institution takes (`take`).
+    """Issue vouchers to individuals: codes on paper or a phone that any institution can redeem with `take`.
 
-    People have no account, so nobody sees what one person gets or pays. Make vouchers for many people at once, and hand
-    them out in any order: everybody sees which were made together.
+    Individuals have no accounts, so the ledger does not show what one person receives or spends. It does show which
+    vouchers were issued together, so issue many in one batch and distribute them in random order.
     """
     holder, currency, units = await parsers.payer(session, source, asked, issuer)
     amounts = parsers.parted(units, each, currency) * count
-    last_ms = until + -until % DAY_MS  # an exact end would tie together what was made in one go
+    last_ms = until + -until % DAY_MS  # an exact expiry time would link vouchers that were issued together
     fresh = [voucher.new() for _ in amounts]
 
     async def perform(keep: Keep) -> Committed:
@@ -329,18 +346,19 @@ async def take(
         bytes | Voucher,
         argument(
             "VOUCHER|HOLD",
-            "The code or link that somebody shows, a file with it, or a hold's id.",
+            "A voucher code or link, a file that contains one, or the id of a hold.",
             parser=parsers.held,
         ),
     ],
     amount: Annotated[
-        str | None, option("--amount AMOUNT", "So much of it.", show_default="all that is left")
+        str | None, option("--amount AMOUNT", "Amount to take.", show_default="the full remaining amount")
     ] = None,
     note: NoteOption = None,
 ) -> Answer:
-    """Take the money of a voucher that somebody shows, or of a hold; or let a hold of yours go on to its receiver.
+    """Redeem a voucher, take money that is held for you, or pay out one of your holds to its receiver.
 
-    What you leave on a voucher can be spent later, and everybody sees that both times it was the same one.
+    The remainder of a voucher can be spent later, but the ledger then shows that both payments used the same
+    voucher.
     """
     identifier = held.hold if isinstance(held, Voucher) else held
 
@@ -375,14 +393,16 @@ async def take(
 @signed(by=anybody)
 async def release(
     session: Session,
-    held: Annotated[list[str] | None, argument("HOLD", "Holds that are for you, or that are over.")] = None,
+    held: Annotated[
+        list[str] | None, argument("HOLD", "Ids of holds that are for you or have expired.")
+    ] = None,
     over: Annotated[
-        bool, option("--over", "All that is yours and over: vouchers that nobody used, too.")
+        bool, option("--over", "Release all of your expired holds, including unused vouchers.")
     ] = False,
 ) -> Answer:
-    """Let held money go back to whom it came from: as its receiver at any time, as anybody once the hold is over."""
+    """Refund held money to the payer. The receiver can do this at any time, and any member can after expiry."""
     if bool(held) == over:
-        raise Refused("cli.bad_value", "name the holds, or give --over")
+        raise Refused("cli.bad_value", "give either the ids of the holds or --over")
     if over:
         time_ms = await session.tip_ms()
         found = [one for one in await _holds(session, session.identity) if time_ms >= one.held.until_ms]
@@ -400,17 +420,17 @@ async def release(
         for one in found
     ]
     return Answer(
-        value, f"{output.total(found)} went back" if found else "Nothing is over: nothing went back"
+        value, f"{output.total(found)} went back" if found else "No hold has expired, so nothing was refunded"
     )
 
 
-# --- looking --------------------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 @app.command("currencies", epilog=example("consilium accounts currencies --node demo/node-0"))
 @unsigned
 async def currencies(session: Session) -> Answer:
-    """List the currencies of the network, who stands for each, and how much of it is out."""
+    """List the network's currencies with their issuers and the amounts in circulation."""
     return output.currencies(await client.currencies(session))
 
 
@@ -423,7 +443,7 @@ async def currencies(session: Session) -> Answer:
 )
 @unsigned
 async def balance(session: Session, chosen: Node, who: Who = None) -> Answer:
-    """Show what an institution and its programmes have. An issuer's own currency stands below zero: it owes that."""
+    """Show the balances of an institution and its programmes. An issuer's own currency is shown as a debt."""
     owner = await _meant(session, chosen, who)
     own = await client.programmes(session, owner)
     found = [
@@ -436,7 +456,7 @@ async def balance(session: Session, chosen: Node, who: Who = None) -> Answer:
 @app.command("holds", epilog=example("consilium accounts holds --node demo/node-0"))
 @unsigned
 async def holds(session: Session, chosen: Node, who: Who = None) -> Answer:
-    """List money that is held, from an institution and its programmes or for them: who can take it, until when."""
+    """List the holds from or for an institution and its programmes, with their conditions and expiry times."""
     owner = await _meant(session, chosen, who)
     found = await _holds(session, owner)
     await parsers.name_programmes(
@@ -458,28 +478,42 @@ async def statement(
     chosen: Node,
     report: Report,
     who: Who = None,
-    programme: Annotated[str | None, option("--programme NAME", "Which programme's account.")] = None,
+    programme: Annotated[
+        str | None, option("--programme NAME", "Show the account of this programme.")
+    ] = None,
     currency: Annotated[
         str | None,
         option(
-            "--currency CODE", "In which currency.", parser=money.currency_code, show_default="the only one"
+            "--currency CODE",
+            "Currency of the account.",
+            parser=money.currency_code,
+            show_default="the account's only currency",
         ),
     ] = None,
     issuer: Issuer = None,
     since: Annotated[
-        int, option("--since TIME", "From this day on.", parser=parsers.since, show_default="the first entry")
+        int,
+        option(
+            "--since TIME",
+            "First day of the statement.",
+            parser=parsers.since,
+            show_default="the first entry",
+        ),
     ] = 0,
     until: Annotated[
         int,
         variant(
-            options.Until, "To this day, which belongs to it (UTC).", parser=parsers.until, show_default="now"
+            options.Until,
+            "Last day of the statement, inclusive (UTC).",
+            parser=parsers.until,
+            show_default="now",
         ),
     ] = UINT_MAX,
-    out: Annotated[Path | None, variant(options.OutFile, "Write it for a spreadsheet: CSV.")] = None,
+    out: Annotated[Path | None, variant(options.OutFile, "Write the statement to a CSV file.")] = None,
 ) -> Answer:
-    """Show what was booked on an account, and what there was before and after.
+    """Show an account's entries with its opening and closing balances.
 
-    Entries are numbered, so none can be missing. What a payment was for stands there where you gave a `--note`.
+    Entries are numbered, so a missing entry is detected. If you gave a payment a `--note`, the statement shows it.
     """
     owner = await _meant(session, chosen, who)
     holder = owner if programme is None else await parsers.programme(session, owner, programme)
@@ -500,14 +534,17 @@ async def statement(
 
 
 async def _meant(session: Session, chosen: Node, who: bytes | None) -> bytes:
-    """Whose accounts are meant. Raises Refused `cli.bad_value` where that has to be said, `identity.unknown`."""
+    """Return the given institution, or else the one that runs the node.
+
+    Raises Refused `cli.bad_value` if there is no default, and `identity.unknown`.
+    """
     owner = who or chosen.institution().identity
     await require_known(session.rpc, owner)
     return owner
 
 
 async def _holds(session: Session, owner: bytes) -> list[Waiting]:
-    """Of an institution and all its programmes, each once."""
+    """Return the holds of an institution and all its programmes, without duplicates."""
     own = await client.programmes(session, owner)
     found = {
         one.id: one

@@ -1,6 +1,7 @@
-"""What the commands have in common: a folder in which stands what was not answered yet, and what payments were for.
+"""Local state of the accounts commands: unconfirmed transactions and payment notes.
 
-What a payment was for, its receiver and the other nodes learn in other ways: on the chain it would be there for ever.
+Notes stay local because the chain would keep them permanently. The payer tells the receiver the purpose of a
+payment by other means.
 """
 
 from __future__ import annotations
@@ -20,12 +21,12 @@ NOTES_BYTES_MAX: Final = 64 * 1024 * 1024
 NOTE_CHARS_MAX: Final = 200
 
 NoteOption = Annotated[
-    str | None, option("--note TEXT", "What it is for: shown in your own statements, and to nobody else.")
+    str | None, option("--note TEXT", "Purpose of the payment. It appears only in your own statements.")
 ]
 
 
 class Desk:
-    """See the module."""
+    """Submits payments idempotently and stores their notes in the node's `accounts` folder."""
 
     def __init__(self, session: Session, chosen: Node, report: Report) -> None:
         self._session = session
@@ -41,7 +42,7 @@ class Desk:
         note: str | None = None,
         however_late: bool = False,
     ) -> Once:
-        """Do it, unless the same was done and nobody was told."""
+        """Run `perform`, unless an identical earlier command committed without its result being reported."""
         words = json.dumps([one.hex() if isinstance(one, bytes) else one for one in typed])
         try:
             retyped = Retyped(self._folder, self._report.when_told)
@@ -49,17 +50,20 @@ class Desk:
         except Refused as refusal:
             if refusal.code.startswith("rpc."):
                 self._report.note(
-                    "Nobody knows yet whether the ledger took it. Type the same again: it is done once."
+                    "It is not yet known whether the transaction committed. Repeat the same command: it "
+                    "takes effect only once."
                 )
             raise
         if done.is_again:
-            self._report.note("The same had not been answered. It took effect, and nothing else was done.")
+            self._report.note(
+                "An identical earlier command was unconfirmed but did take effect. Nothing new was submitted."
+            )
         if note:
             self._write(done.committed.id, note)
         return done
 
     def notes(self) -> Mapping[bytes, str]:
-        """What was written down, by transaction. Raises Refused `cli.bad_value` where the file is none."""
+        """Return the stored notes by transaction id. Raises Refused `cli.bad_value` if the file is malformed."""
         path = self._folder / NOTES_FILE
         if not path.exists():
             return {}

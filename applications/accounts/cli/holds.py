@@ -1,4 +1,4 @@
-"""`consilium accounts`, money that waits: what of a voucher is set aside, and what people earn of a programme."""
+"""The `consilium accounts` commands for voucher pledges and for programmes that issue vouchers as rewards."""
 
 from __future__ import annotations
 
@@ -36,14 +36,17 @@ from consilium.client import Committed, Session
 app = group()
 
 VoucherArgument = Annotated[
-    Voucher, argument("VOUCHER", "Its code or link, or a file with it.", parser=parsers.shown_voucher)
+    Voucher,
+    argument(
+        "VOUCHER", "The voucher's code or link, or a file that contains it.", parser=parsers.shown_voucher
+    ),
 ]
 Thing = Annotated[
     bytes,
     argument(
         "ID",
-        "For what the money waits: a visit, a filling.",
-        parser=identifier("the id of what money waits for"),
+        "Id of the visit, dispensing or other object that the money is pledged for.",
+        parser=identifier("the id of the pledge's subject"),
     ),
 ]
 
@@ -51,7 +54,7 @@ Thing = Annotated[
 @app.command("show", epilog=example("consilium accounts show GR3X-… --node demo/node-0"))
 @unsigned
 async def show(session: Session, held: VoucherArgument) -> Answer:
-    """Show what a voucher is worth, until when, where it is taken, and what of it waits for whom."""
+    """Show a voucher's value, its expiry date, where it is accepted, and its pledges."""
     found = await parsers.standing_hold(session, held.hold)
     bound = await session.state(contract.BOUND, found.held.source)
     await parsers.name_programmes(session, (found.held.source,))
@@ -75,12 +78,20 @@ async def pledge(
     asked: Asked,
     to: To,
     until: options.Until,
-    fact: Annotated[str, option("--fact KIND", "What must happen: visit.owed.")],
-    about: Annotated[bytes, option("--about ID", "To what.", parser=identifier("a fact's id"))],
+    fact: Annotated[str, option("--fact KIND", "Kind of event that unlocks the money, such as visit.owed.")],
+    about: Annotated[
+        bytes,
+        option(
+            "--about ID",
+            "Id of the object that the event concerns.",
+            parser=identifier("the id of the event's subject"),
+        ),
+    ],
 ) -> Answer:
-    """Set some of a voucher aside for somebody, who gets it once something has happened, and not before.
+    """Pledge part of a voucher to a receiver, who can collect it only after a given event.
 
-    Nobody else can take it until then. At the end it is the voucher's again by itself.
+    The pledged amount cannot be spent elsewhere. When the pledge expires, the amount returns to the voucher
+    automatically.
     """
     found = await parsers.standing_hold(session, held.hold)
     units, awaited = asked.of(found.currency), Awaited(fact, to, about)
@@ -97,14 +108,14 @@ async def pledge(
             "is_again": done.is_again,
             **committed(done.committed),
         },
-        f"{found.currency.written(units)} wait for {to.hex()} until {when(until)}",
+        f"{found.currency.written(units)} pledged to {to.hex()} until {when(until)}",
     )
 
 
 @app.command("collect", epilog=example("consilium accounts collect 9f3e… --node demo/node-0"))
 @signed(by=anybody)
 async def collect(session: Session, chosen: Node, report: Report, thing: Thing) -> Answer:
-    """Take the money that waits for you and a thing, once that has happened: out of a voucher, or out of a hold."""
+    """Collect money that is pledged to you from a voucher or a hold, after the awaited event has happened."""
 
     async def perform(keep: Keep) -> Committed:
         one = await _waiting(session, thing)
@@ -129,15 +140,18 @@ async def collect(session: Session, chosen: Node, report: Report, thing: Thing) 
 @app.command("waive", epilog=example("consilium accounts waive 9f3e… --node demo/node-0"))
 @signed(by=anybody)
 async def waive(session: Session, thing: Thing) -> Answer:
-    """Give up the money that waits for you and a thing. Whose it was has it again at once."""
+    """Waive money that is pledged to you. It returns to its owner immediately."""
     one = await _waiting(session, thing)
     done = await (client.waive(session, one.id, thing) if one.is_part else client.release(session, one.id))
     value = {"hold": one.id.hex(), **output.in_currency(one.units, one.currency), **committed(done)}
-    return Answer(value, f"{one.currency.written(one.units)} wait for you no more")
+    return Answer(value, f"You waived {one.currency.written(one.units)}")
 
 
 async def _waiting(session: Session, thing: bytes) -> Pledged:
-    """Raises Refused `accounts.not_pledged`, which says for whom it waits, if for anybody."""
+    """Return the pledge for this subject that is addressed to the caller or one of its programmes.
+
+    Raises Refused `accounts.not_pledged`, naming any other receivers.
+    """
     own = {session.identity, *(one.id for one in await queries.programmes(session))}
     found = await client.pledged(session, thing)
     for one in found:
@@ -147,7 +161,7 @@ async def _waiting(session: Session, thing: bytes) -> Pledged:
     raise contract.NOT_PLEDGED(told or thing.hex())
 
 
-# --- programmes whose money people earn -----------------------------------------------------------------------------
+# --- reward programmes ------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -160,20 +174,27 @@ async def _waiting(session: Session, thing: bytes) -> Pledged:
 @signed(by=anybody)
 async def bind(
     session: Session,
-    name: Annotated[str, argument("NAME", "What everybody calls it.")],
+    name: Annotated[str, argument("NAME", "Public name of the programme.")],
     until: options.Until,
-    fact: Annotated[str, option("--fact KIND", "By what people earn its money: rewards.earned.")],
+    fact: Annotated[
+        str, option("--fact KIND", "Kind of event that earns a voucher, such as rewards.earned.")
+    ],
     at: Annotated[
         list[bytes],
         option(
-            "--at WHO", "Which institution takes its vouchers; give it again for each.", parser=identity_id
+            "--at WHO",
+            "An institution that accepts the vouchers. Repeat the option for each one.",
+            parser=identity_id,
         ),
     ],
-    lifetime: Annotated[int, option("--lifetime TIME", "So long a voucher lasts.", parser=duration)] = "90d",  # type: ignore[assignment]
+    lifetime: Annotated[
+        int, option("--lifetime TIME", "How long each voucher is valid.", parser=duration)
+    ] = "90d",  # type: ignore[assignment]
 ) -> Answer:
-    """Begin a programme whose money goes to people who earn it, as vouchers, and to nobody else before its end.
+    """Start a restricted programme, whose money can only be paid out as earned vouchers until it ends.
 
-    Said again, with further places or a later end. What it promised stays. `consilium rewards start` does this too.
+    Run it again to add accepting institutions or to extend the end date. Existing commitments cannot be withdrawn.
+    `consilium rewards start` also does this.
     """
     called = parsers.programme_name(name)
     done = await client.bind(session, called, until, fact=fact, places=at, lifetime_ms=lifetime)
@@ -183,7 +204,7 @@ async def bind(
         "places": [one.hex() for one in at],
         "until_ms": int(until),
     }
-    return Answer({**value, **committed(done)}, f"People earn the money of {called} until {when(until)}")
+    return Answer({**value, **committed(done)}, f"Vouchers from {called} can be earned until {when(until)}")
 
 
 @app.command(
@@ -198,13 +219,13 @@ async def grant(
     session: Session,
     earned: VoucherArgument,
     asked: Asked,
-    of: Annotated[bytes, option("--of WHO", "Whose programme it is.", parser=identity_id)],
-    programme: Annotated[str, option("--programme NAME", "Which programme.")],
+    of: Annotated[bytes, option("--of WHO", "The institution that owns the programme.", parser=identity_id)],
+    programme: Annotated[str, option("--programme NAME", "Name of the programme.")],
     issuer: Issuer = None,
 ) -> Answer:
-    """Make the voucher that somebody earned, where your institution has told the ledger that they did.
+    """Fund an earned voucher, after your institution has attested on the ledger that it was earned.
 
-    Applications such as rewards do this by themselves, in one step with the earning.
+    Applications such as rewards do this automatically, in the transaction that records the reward.
     """
     source = await parsers.programme(session, of, programme)
     currency = await queries.currency(session, asked.code, issuer=issuer, holder=source)
@@ -212,4 +233,4 @@ async def grant(
     with in_sums(currency):
         done = await client.grant(session, earned, source, currency.id, units)
     value = {"hold": earned.hold.hex(), **output.in_currency(units, currency), **committed(done)}
-    return Answer(value, f"The voucher has {currency.written(units)}")
+    return Answer(value, f"The voucher is worth {currency.written(units)}")

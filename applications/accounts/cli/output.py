@@ -1,4 +1,4 @@
-"""What commands of accounts say, to people and to programs."""
+"""Text and JSON output of the accounts commands."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from consilium.client import SECRET_MODE, write_new
 from consilium.formats import money
 
 PICTURES_MAX: Final = 3
-"""So many vouchers are shown as QR codes; more are too long for a screen."""
+"""The maximum number of vouchers that are shown as QR codes. More would not fit on a screen."""
 _PAGE: Final = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>Vouchers</title>
 <style>
@@ -36,12 +36,12 @@ _VOUCHER: Final = """<section>
 <h1>{amount}</h1>
 <p>Until the end of {last_day}, at any institution of the network {network}.</p>
 <p><code>{code}</code></p>
-<p>Whoever has this voucher has the money: keep it like cash.</p>
+<p>Anyone who has this voucher can spend it. Keep it safe, like cash.</p>
 </section>"""
 
 
 def in_currency(units: int, currency: Currency) -> dict[str, Any]:
-    """A sum for programs."""
+    """Return the JSON fields for an amount: its value, currency and issuer."""
     return {
         "amount": money.written(units, currency.digits),
         "currency": currency.code,
@@ -50,7 +50,7 @@ def in_currency(units: int, currency: Currency) -> dict[str, Any]:
 
 
 def currencies(found: Sequence[Currency]) -> Answer:
-    """Each with what is out, and for how much its issuer stands."""
+    """Format currencies with their amounts in circulation and their limits."""
     value = [
         {
             "id": one.id.hex(),
@@ -66,11 +66,11 @@ def currencies(found: Sequence[Currency]) -> Answer:
         (one.code, one.issuer.hex(), one.written(one.out), one.written(one.limit), one.id.hex())
         for one in found
     ]
-    return Answer(value, table("Currencies", ("code", "issuer", "out", "at most", "id"), rows))
+    return Answer(value, table("Currencies", ("code", "issuer", "out", "limit", "id"), rows))
 
 
 def balances(found: Sequence[Balance], ends: Mapping[bytes, int], time_ms: int) -> Answer:
-    """Of an institution and its programmes, whose ends are given."""
+    """Format the balances of an institution and its programmes. `ends` maps each programme to its end time."""
     value = [
         {
             "holder": one.holder.hex(),
@@ -85,12 +85,12 @@ def balances(found: Sequence[Balance], ends: Mapping[bytes, int], time_ms: int) 
         for one in found
     ]
     if not found:
-        return Answer(value, "Nothing yet: an account begins with the first payment.")
-    return Answer(value, table("What is there", ("account", "balance", "until"), rows))
+        return Answer(value, "There are no accounts yet. The first payment opens one.")
+    return Answer(value, table("Balances", ("account", "balance", "until"), rows))
 
 
 def holds(found: Sequence[Waiting], time_ms: int) -> Answer:
-    """Each with who can take it, and until when."""
+    """Format holds with their receivers, payout conditions and expiry times."""
     value = [
         {
             "hold": one.id.hex(),
@@ -119,32 +119,32 @@ def holds(found: Sequence[Waiting], time_ms: int) -> Answer:
         for one, *others in alike.values()
         for row in (_row(one, len(others), time_ms), *_pledged(one, time_ms))
     ]
-    columns = ("hold", "amount", "from", "for", "goes on", "until")
+    columns = ("hold", "amount", "from", "for", "paid out", "until")
     return Answer(value, table(f"Held: {total(found)}", columns, rows))
 
 
 def _row(one: Waiting, others: int, time_ms: int) -> tuple[str, ...]:
-    """A hold, or vouchers that differ by their codes alone."""
+    """Return the table row for a hold, or for a group of vouchers that differ only in their codes."""
     held, amount = one.held, one.currency.written(one.held.amount)
     return (
         f"{others + 1} vouchers" if others else one.id.hex(),
         f"{others + 1} × {amount}" if others else amount,
         held.source.hex(),
-        held.to.hex() if held.to else "whoever has the voucher",
-        "back: release it" if time_ms >= held.until_ms else _by(held),
+        held.to.hex() if held.to else "the voucher's bearer",
+        "expired: release it" if time_ms >= held.until_ms else _by(held),
         when(held.until_ms),
     )
 
 
 def _pledged(one: Waiting, time_ms: int) -> list[tuple[str, ...]]:
-    """What of a voucher waits for whom, until when."""
+    """Return a table row for each active pledge on a voucher."""
     return [
         (
-            "  of this",
+            "  pledged",
             one.currency.written(part.amount),
             "",
             part.to.hex(),
-            f"with the fact {part.fact.name}",
+            f"on the event {part.fact.name}",
             when(part.until_ms),
         )
         for part in waiting(one.held, time_ms)
@@ -165,7 +165,7 @@ def _waits(one: Waiting, time_ms: int) -> list[dict[str, Any]]:
 
 
 def voucher(one: Waiting, places: Sequence[bytes], time_ms: int) -> Answer:
-    """What it is worth, and for whom some of it waits."""
+    """Format a voucher's available value, its pledges and where it is accepted."""
     held, written = one.held, one.currency.written
     units = free(held, time_ms)
     value = {
@@ -178,21 +178,22 @@ def voucher(one: Waiting, places: Sequence[bytes], time_ms: int) -> Answer:
         "waits": _waits(one, time_ms),
     }
     if time_ms >= held.until_ms:
-        return Answer(value, f"It is over since {when(held.until_ms)}: nobody takes it any more.")
+        return Answer(value, f"The voucher expired at {when(held.until_ms)} and can no longer be redeemed.")
     lines = [f"{written(units)}, until the end of {last_day(held.until_ms)}."]
     lines += [
-        f"{written(part.amount)} more wait for {part.to.hex()} until {when(part.until_ms)} ({part.fact.name})."
+        f"A further {written(part.amount)} is pledged to {part.to.hex()} until {when(part.until_ms)} "
+        f"({part.fact.name})."
         for part in waiting(held, time_ms)
     ]
     if places:
-        lines.append(f"It is taken at {', '.join(place.hex() for place in places)}.")
+        lines.append(f"It is accepted at {', '.join(place.hex() for place in places)}.")
     else:
-        lines.append("Any institution of the network takes it.")
+        lines.append("Every institution in the network accepts it.")
     return Answer(value, "\n".join(lines))
 
 
 def total(found: Sequence[Waiting]) -> str:
-    """What is left of all of them: `120.50 USD, 30.00 EUR`."""
+    """Return the total of the holds in each currency, such as `120.50 USD, 30.00 EUR`."""
     sums: dict[Currency, int] = {}
     for one in found:
         sums[one.currency] = sums.get(one.currency, 0) + one.held.amount
@@ -200,7 +201,7 @@ def total(found: Sequence[Waiting]) -> str:
 
 
 def statement(found: Statement, notes: Mapping[bytes, str]) -> Answer:
-    """Opening, entries, closing."""
+    """Format a statement: opening balance, entries and closing balance."""
     currency = found.currency
     value = {
         "holder": found.holder.hex(),
@@ -240,15 +241,15 @@ def statement(found: Statement, notes: Mapping[bytes, str]) -> Answer:
     title = naming.current().readable(f"{found.holder.hex()}, in {currency.code}")
     columns = ("entry", "time", "what", "change", "balance", "with", "note")
     parts: list[RenderableType] = [
-        f"Before: {currency.written(found.opening)}",
+        f"Opening balance: {currency.written(found.opening)}",
         table(title, columns, rows),
-        f"After: {currency.written(found.closing)}",
+        f"Closing balance: {currency.written(found.closing)}",
     ]
     return Answer(value, Group(*parts))
 
 
 class Given(NamedTuple):
-    """A voucher that was made, and for which person of how many."""
+    """An issued voucher with its value and the number of its recipient in the batch."""
 
     voucher: Voucher
     units: int
@@ -256,7 +257,7 @@ class Given(NamedTuple):
 
 
 def vouchers(given: Sequence[Given], currency: Currency, until_ms: int) -> Answer:
-    """Codes for people, on a screen."""
+    """Format newly issued vouchers for the terminal, as QR codes or as a table."""
     value = [
         {
             "code": one.voucher.code,
@@ -275,7 +276,7 @@ def vouchers(given: Sequence[Given], currency: Currency, until_ms: int) -> Answe
         rows = [(one.person, currency.written(one.units), one.voucher.code) for one in given]
         parts.append(table(f"{len(given)} vouchers", ("person", "amount", "code"), rows))
     parts.append(
-        f"Until the end of {last_day(until_ms)}. Whoever has a code has the money, and nobody shows it again."
+        f"Valid until the end of {last_day(until_ms)}. Treat the codes like cash. They cannot be shown again."
     )
     return Answer({"vouchers": value, "until_ms": until_ms}, Group(*parts))
 
@@ -283,7 +284,7 @@ def vouchers(given: Sequence[Given], currency: Currency, until_ms: int) -> Answe
 def print_vouchers(
     path: Path, given: Sequence[Given], currency: Currency, until_ms: int, network: str
 ) -> None:
-    """As a page that a browser prints. Raises Refused `cli.unwritable`."""
+    """Write the vouchers to a printable HTML page. Raises Refused `cli.unwritable`."""
     sections = "\n".join(
         _VOUCHER.format(
             picture=qr.inline(one.voucher.link),
@@ -298,24 +299,24 @@ def print_vouchers(
 
 
 def last_day(until_ms: int) -> date:
-    """The last day (UTC) on which something is taken that ends then."""
+    """Return the last valid day (UTC) of a voucher that expires at `until_ms`."""
     return datetime.fromtimestamp((until_ms - 1) / 1000, UTC).date()
 
 
 def next_step(rule: Rule) -> str:
-    """Who types what lets a hold go on."""
-    return "You let it go on" if rule == "payer" else "Its receiver takes it"
+    """Return the phrase that says which party runs `take` for a hold with this rule."""
+    return "To pay it out, run" if rule == "payer" else "To take it, the receiver runs"
 
 
 def _by(held: Held) -> str:
     match held.rule:
         case "payer":
-            return "when its payer says so"
+            return "when the payer approves"
         case "fact":
-            return f"with the fact {held.fact.name if held.fact else ''}"
+            return f"on the event {held.fact.name if held.fact else ''}"
         case "key":
-            return "when it is shown"
-    return "when its receiver likes"
+            return "when it is presented"
+    return "when the receiver asks"
 
 
 def _end(until_ms: int | None, time_ms: int) -> str:

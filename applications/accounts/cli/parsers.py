@@ -1,4 +1,4 @@
-"""What a treasurer types: sums, currencies, programmes by their names, vouchers and holds."""
+"""Parsers for the arguments of the accounts commands: amounts, currencies, programme names, vouchers and holds."""
 
 from __future__ import annotations
 
@@ -42,37 +42,44 @@ from consilium.ledger.api import Refused
 
 HELD: Final = "a hold's id"
 UNKNOWN_OPTIONS: Final = {"ignore_unknown_options": True}
-"""For a command that takes a sum: `-5` is one, and no option."""
+"""Click settings for commands that take an amount, so that `-5` is parsed as an amount and not as an option."""
 
 _HOLD: Final = re.compile(r"[0-9a-f]{4,32}…?")
 _UNITS: Final = re.compile(r"\b([0-9]+)( of [0-9]+)? minor units")
 
-Amount = Annotated[list[str], argument("AMOUNT", "So much: 120.50, or with its currency, 1,234.50 USD.")]
+Amount = Annotated[
+    list[str], argument("AMOUNT", "The amount, with an optional currency: 120.50 or 1,234.50 USD.")
+]
 Issuer = Annotated[
     bytes | None,
     option(
         "--issuer WHO",
-        "Whose currency, where two issuers have one of the same code.",
+        "The currency's issuer, if several issuers use the same code.",
         parser=identity_id,
-        show_default="the one whose money is there",
+        show_default="the issuer whose currency the account holds",
     ),
 ]
 Source = Annotated[
     str | None,
-    option("--from PROGRAMME", "Which programme pays.", show_default="the institution's own account"),
+    option(
+        "--from PROGRAMME", "Pay from this programme's account.", show_default="the institution's own account"
+    ),
 ]
 
 
 class Sum(NamedTuple):
-    """A number as it was typed, and the code beside it."""
+    """An amount as it was typed, with its optional currency code."""
 
     text: str
     code: str | None
 
     def of(self, currency: Currency) -> int:
-        """In minor units of a currency, which is the one that was meant. Raises Refused `money.*`."""
+        """Return the amount in minor units.
+
+        Raises Refused `money.*` if it is not positive or names another currency.
+        """
         if self.code not in (None, currency.code):
-            raise Refused("money.bad_currency", f"it is {currency.code}, and not {self.code}")
+            raise Refused("money.bad_currency", f"the currency is {currency.code}, not {self.code}")
         found = money.minor_units(self.text, currency.digits)
         if found <= 0:
             raise Refused("money.not_positive", self.text)
@@ -80,7 +87,7 @@ class Sum(NamedTuple):
 
 
 def sum_(amount: Amount) -> Sum:
-    """A sum, in one argument or two. Raises Refused `money.*`, `cli.bad_value`."""
+    """Parse an amount that is given as one argument or two. Raises Refused `money.*`, `cli.bad_value`."""
     option = next((one for one in amount if re.match(r"-[^0-9.,]", one)), None)
     if option is not None:
         raise Refused("cli.bad_value", f"there is no option {option}")
@@ -88,47 +95,56 @@ def sum_(amount: Amount) -> Sum:
 
 
 Asked = Annotated[Sum, Made(sum_)]
-To = Annotated[bytes, option("--to WHO", "Which institution gets it.", parser=identity_id)]
+To = Annotated[bytes, option("--to WHO", "The receiving institution.", parser=identity_id)]
 TheirProgramme = Annotated[
-    str | None, option("--programme NAME", "Which programme of that institution gets it.")
+    str | None, option("--programme NAME", "Pay this programme of the receiving institution.")
 ]
 
 
 async def payer(
     session: Session, source: str | None, asked: Sum, issuer: bytes | None, partner: bytes | None = None
 ) -> tuple[bytes, Currency, int]:
-    """Whose account pays, in which currency, and how much."""
+    """Resolve the paying account, the currency and the amount in minor units."""
     holder = session.identity if source is None else await programme(session, session.identity, source)
     found = await queries.currency(session, asked.code, partner, issuer=issuer, holder=holder)
     return holder, found, asked.of(found)
 
 
 def parted(units: int, each: str | None, currency: Currency) -> list[int]:
-    """A sum in small ones of so much, and the rest. Raises Refused `money.*`, `cli.bad_value`."""
+    """Split an amount into vouchers of `each` and a remainder. Raises Refused `money.*`, `cli.bad_value`."""
     if each is None:
         return [units]
     small = sum_([each]).of(currency)
     count, rest = divmod(units, small)
     if count > VOUCHERS_MAX:
-        raise Refused("cli.bad_value", f"that is {count} vouchers; {VOUCHERS_MAX} are made at once")
+        raise Refused(
+            "cli.bad_value",
+            f"that would be {count} vouchers; at most {VOUCHERS_MAX} can be issued in one batch",
+        )
     return [small] * count + ([rest] if rest else [])
 
 
 def programme_name(text: str) -> str:
-    """A name that everybody reads as it was typed. Raises Refused `cli.bad_value`."""
+    """Normalise the whitespace in a programme name.
+
+    Raises Refused `cli.bad_value` unless the name displays as typed.
+    """
     name = " ".join(text.split())
     if not name or cleaned(name) != name:
-        raise Refused("cli.bad_value", f"{text[:100]!r} cannot be a name: {NAME_CHARS_MAX} letters at most")
+        raise Refused(
+            "cli.bad_value",
+            f"{text[:100]!r} cannot be a name: use at most {NAME_CHARS_MAX} printable characters",
+        )
     return name
 
 
 def since(text: str) -> int:
-    """When a period begins that is over: a date, whose day belongs to it, or `30d` for so long ago."""
+    """Parse the start of a past period: a date (inclusive), or a duration before now such as `30d`."""
     return _ago(text) or beginning(text)
 
 
 def until(text: str) -> int:
-    """When it ends: as `since`."""
+    """Parse the end of a past period, in the same formats as `since`."""
     return _ago(text) or moment(text, 0)
 
 
@@ -140,8 +156,10 @@ def _ago(text: str) -> int | None:
 
 
 async def programme(session: Session, owner: bytes, name: str) -> bytes:
-    """The id of an institution's programme, by its name, however that is written. Raises Refused
-    `accounts.no_programme`."""
+    """Return the id of an institution's programme, matching its name exactly or else loosely.
+
+    Raises Refused `accounts.no_programme`.
+    """
     exact = contract.programme_of(owner, name)
     if await session.state(contract.PROGRAMMES, exact) is not None:
         return exact
@@ -150,11 +168,11 @@ async def programme(session: Session, owner: bytes, name: str) -> bytes:
     if len(alike) == 1:
         return alike[0]
     told = ", ".join(cleaned(one.thing.name) for one in known[:5])
-    raise NO_PROGRAMME(f"{name[:64]!r}; there is {told or 'none'}")
+    raise NO_PROGRAMME(f"{name[:64]!r}; known programmes: {told or 'none'}")
 
 
 async def name_programmes(session: Session, holders: Iterable[bytes]) -> None:
-    """Let an answer call the programmes among them by their names."""
+    """Register the names of any programmes among `holders`, so that the output shows names in place of ids."""
     ids, called = list(dict.fromkeys(holders)), naming.current()
     found = zip(ids, await session.states(contract.PROGRAMMES, ids) if ids else (), strict=True)
     for id_, one in found:
@@ -164,7 +182,7 @@ async def name_programmes(session: Session, holders: Iterable[bytes]) -> None:
 
 
 async def standing_hold(session: Session, identifier: bytes) -> Waiting:
-    """A hold of which something is left. Raises Refused `accounts.unknown_hold`, which says where it went."""
+    """Return a hold that still has money. Raises Refused `accounts.unknown_hold`, describing the last payout."""
     found = await queries.hold(session, identifier)
     if found is None:
         gone = [one async for one in queries.moves(session, identifier)]
@@ -177,8 +195,7 @@ async def standing_hold(session: Session, identifier: bytes) -> Waiting:
 
 
 def held(text: str) -> bytes | Voucher:
-    """A hold by its id, or the first digits of one that was shown; or a voucher by its code or link, or a file in which
-    that stands.
+    """Parse a hold's id (or the prefix of one that was displayed), a voucher code or link, or a file with a voucher.
 
     Raises Refused `accounts.bad_code`, `cli.bad_value`, `cli.ambiguous`, `cli.unreadable`.
     """
@@ -188,23 +205,23 @@ def held(text: str) -> bytes | Voucher:
 
 
 def shown_voucher(text: str) -> Voucher:
-    """A voucher by its code or link, or a file in which that stands. Raises Refused `accounts.bad_code`."""
+    """Parse a voucher code or link, or read one from the named file. Raises Refused `accounts.bad_code`."""
     path = named_file(text)
     return voucher.read(text) if path is None else _in_file(path)
 
 
 def _in_file(path: Path) -> Voucher:
-    """The only voucher of a text, as of a printed page."""
+    """Return the only voucher in a text file, such as a printed page."""
     found = set(codes_in(path, voucher.read))
     if len(found) != 1:
-        there = f"{len(found)} vouchers stand in it; type the code of one"
-        raise BAD_CODE(f"{path}: {there if found else 'no voucher stands in it'}")
+        there = f"it contains {len(found)} vouchers; type the code of one"
+        raise BAD_CODE(f"{path}: {there if found else 'it contains no voucher'}")
     return next(iter(found))
 
 
 @contextmanager
 def in_sums(currency: Currency) -> Iterator[None]:
-    """The ledger counts minor units. Whoever is refused reads sums."""
+    """Rewrite minor units in the details of ledger errors as formatted amounts in this currency."""
     try:
         yield
     except Refused as refusal:

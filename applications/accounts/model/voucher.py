@@ -1,7 +1,7 @@
-"""A voucher: sixteen random bytes, from which the key follows on whose word money is held, and the hold's id.
+"""Vouchers: 16-byte secrets from which a signing key and the id of a hold are derived.
 
-People get it as a code of 28 letters (`formats/secret_codes.py`), on paper or on their phone, and show it at a
-counter. Whoever has the code has the money.
+The recipient gets the secret as a 28-character code (`formats/secret_codes.py`), on paper or on a phone. A voucher
+is a bearer token: anyone who knows the code can spend it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _HOLD: Final = Tag("consilium/accounts/voucher-hold/1")
 
 
 class Voucher:
-    """See the module."""
+    """A bearer secret that controls the money in one hold."""
 
     def __init__(self, secret: bytes) -> None:
         """Raises ValueError unless the secret has 16 bytes."""
@@ -31,16 +31,16 @@ class Voucher:
         self.secret: Final = secret
         self.signing: Final = SigningKey(_SIGNING.digest(secret))
         self.hold: Final[bytes] = _HOLD.digest(self.signing.public)[:ID_BYTES]
-        """The id of its money on the ledger (16 bytes)."""
+        """The 16-byte id of the voucher's hold on the ledger."""
 
     @property
     def code(self) -> str:
-        """As people read and type it."""
+        """The secret as a code that a person can read and type."""
         return secret_codes.write(secret_codes.VOUCHER, self.secret)
 
     @property
     def link(self) -> str:
-        """For a QR code."""
+        """The voucher as a URI for a QR code."""
         return LINK + self.code
 
     def __eq__(self, other: object) -> bool:
@@ -54,14 +54,13 @@ class Voucher:
 
 
 def new() -> Voucher:
-    """One that nobody has."""
+    """Generate a random, unfunded voucher."""
     return Voucher(random(secret_codes.SECRET_BYTES))
 
 
 def read(text: str) -> Voucher:
-    """The voucher of a code that somebody typed, or of the link that a picture says. Raises Refused
-    `accounts.bad_code`."""
+    """Parse a voucher from a typed code or a scanned link. Raises Refused `accounts.bad_code`."""
     kind, secret = secret_codes.read(text, BAD_CODE)
     if kind != secret_codes.VOUCHER:
-        raise BAD_CODE("it is the code of something else, perhaps of a prescription")
+        raise BAD_CODE("the code is for something else, such as a prescription")
     return Voucher(secret)

@@ -1,7 +1,7 @@
-"""What there is: currencies, balances, programmes, and what is held. Anybody may ask about anybody: every node has it.
+"""Queries for currencies, balances, programmes and holds. This data is public to every node.
 
-Balances come from state. What is held is followed through events, because a list of it in state would have to be short;
-a node whose chain began with a snapshot knows what was held since.
+Balances are read from state. Holds are found through events, because a list in state would have to be short. A node
+that started from a snapshot therefore finds only the holds that have changed since then.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from consilium.ledger.api import EVENT_BYTES_MAX, codec
 
 @dataclass(frozen=True, slots=True)
 class Currency:
-    """A currency, and how much of it is out after so many entries of its issuer. Amounts are whole minor units."""
+    """A currency with its limit, its amount in circulation (`out`) and the issuer's entry count, in minor units."""
 
     id: bytes
     code: str
@@ -31,13 +31,13 @@ class Currency:
     entries: int
 
     def written(self, units: int) -> str:
-        """A sum of it, as people read and type it: `120.50 USD`."""
+        """Format minor units as an amount such as `120.50 USD`."""
         return f"{money.written(units, self.digits)} {self.code}"
 
 
 @dataclass(frozen=True, slots=True)
 class Balance:
-    """What a holder has of a currency, after so many entries. Its issuer's is what it owes, below zero."""
+    """A holder's balance and entry count in one currency. The issuer's balance is negative, because it is a debt."""
 
     currency: Currency
     holder: bytes
@@ -47,7 +47,7 @@ class Balance:
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """A hold, and what is left of it."""
+    """A hold with its id, its currency and its current state."""
 
     id: bytes
     currency: Currency
@@ -56,8 +56,10 @@ class Waiting:
 
 @dataclass(frozen=True, slots=True)
 class Pledged:
-    """So much that waits for somebody and a thing, out of a hold. `is_part` says whether it is a part of a voucher, or
-    an institution's own hold."""
+    """An amount that is reserved for a receiver until an attestation is made.
+
+    `is_part` is True for a pledge on a voucher and False for an institution's own hold.
+    """
 
     id: bytes
     currency: Currency
@@ -70,7 +72,7 @@ class Pledged:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """So much of a hold went to somebody."""
+    """A payout or refund from a hold."""
 
     currency: Currency
     units: int
@@ -80,7 +82,7 @@ class Move:
 
 
 async def currencies(session: Session) -> list[Currency]:
-    """All that issuers opened on this network, oldest first."""
+    """Return all currencies in the network, oldest first."""
     listed = await session.state(contract.LISTED)
     ids = [contract.currency_of(one.issuer, one.code) for one in (listed.listed if listed else ())]
     found = zip(ids, await session.states(contract.CURRENCIES, ids) if ids else (), strict=True)
@@ -92,7 +94,7 @@ async def currencies(session: Session) -> list[Currency]:
 
 
 async def balance(session: Session, holder: bytes | None = None) -> list[Balance]:
-    """What somebody has, or had, of each currency: an institution or a programme; without one, the session's."""
+    """Return the balances of an institution or programme, including empty accounts. The default is the caller."""
     who = holder or session.identity
     known = await currencies(session)
     accounts = await _accounts(session, known, who)
@@ -113,10 +115,15 @@ async def currency(
     issuer: bytes | None = None,
     holder: bytes | None = None,
 ) -> Currency:
-    """The currency of this code in which somebody has an account, or for which they stand: the session's identity, or
-    `holder`. Where there are several, the one in which the partner has one too.
+    """Find a currency that `holder` (by default the caller) has an account in or issues.
 
-    Raises Refused `accounts.no_money`, `accounts.several_currencies`.
+    Args:
+        code: The ISO 4217 code, or None for any.
+        partner: If several currencies match, prefer the one in which this party also has an account.
+        issuer: Consider only this issuer's currencies.
+
+    Raises:
+        Refused: `accounts.no_money` if none matches, `accounts.several_currencies` if several do.
     """
     named = [
         one.currency
@@ -136,18 +143,20 @@ async def currency(
     if not named:
         others = [one for one in await currencies(session) if code in (None, one.code)]
         told = ", ".join(f"{one.code} of {one.issuer.hex()}" for one in others[:3])
-        raise NO_MONEY(f"{code or 'any currency'}; there is {told or 'none of that code'}")
+        raise NO_MONEY(f"{code or 'any currency'}; available: {told or 'none with that code'}")
     return named[0]
 
 
 async def programmes(session: Session, owner: bytes | None = None) -> list[Standing[contract.Programme]]:
-    """The programmes of an institution, until a year after their end; without one, the session's."""
+    """Return an institution's programmes, including those that ended in the past year. The default is the caller."""
     return await standing(session, contract.OWN, contract.PROGRAMMES, owner or session.identity)
 
 
 async def holds(session: Session, holder: bytes | None = None) -> list[Waiting]:
-    """What is held of somebody's money, or for them, oldest first: also what is over, and waits to go back. Or, by the
-    id of a thing, what waits for a fact about it."""
+    """Return the holds from or for `holder`, oldest first, including expired holds that are not yet refunded.
+
+    `holder` can also be the subject of an awaited attestation.
+    """
     ids = [one for one, units in (await left(session, holder or session.identity)).items() if units]
     known = {one.id: one for one in await currencies(session)}
     found = zip(ids, await session.states(contract.HOLDS, ids) if ids else (), strict=True)
@@ -155,7 +164,7 @@ async def holds(session: Session, holder: bytes | None = None) -> list[Waiting]:
 
 
 async def left(session: Session, subject: bytes) -> dict[bytes, int]:
-    """How much is left of each hold that somebody, or a thing, ever had a part in: in minor units, by the hold's id."""
+    """Return the remaining minor units of every hold that has ever involved `subject`, by hold id."""
     found: dict[bytes, int] = {}
     async for item in events_of(
         session.rpc, (contract.HELD.name,), subject, await first_position(session.rpc)
@@ -166,14 +175,14 @@ async def left(session: Session, subject: bytes) -> dict[bytes, int]:
 
 
 async def hold(session: Session, identifier: bytes) -> Waiting | None:
-    """One of which something is left."""
+    """Return a hold, or None if it does not exist or is empty."""
     held = await session.state(contract.HOLDS, identifier)
     known = {one.id: one for one in await currencies(session)}
     return None if held is None else Waiting(identifier, known[held.currency], held)
 
 
 async def pledged(session: Session, subject: bytes) -> list[Pledged]:
-    """What waits for a fact about this thing, and is not over: parts of vouchers, and holds."""
+    """Return the active pledges and holds that await an attestation about `subject`."""
     time_ms, found = await session.tip_ms(), []
     for one in await holds(session, subject):
         fact, to = one.held.fact, one.held.to
@@ -188,7 +197,7 @@ async def pledged(session: Session, subject: bytes) -> list[Pledged]:
 
 
 async def moves(session: Session, identifier: bytes) -> AsyncIterator[Move]:
-    """What went on from a hold, or back, in order."""
+    """Yield the payouts and refunds of a hold in order."""
     known = {one.id: one for one in await currencies(session)}
     async for item, told in entries(session, identifier):
         units = change(told, known[told.currency])
@@ -196,22 +205,23 @@ async def moves(session: Session, identifier: bytes) -> AsyncIterator[Move]:
             yield Move(known[told.currency], units, told.holder, item.event.time_ms, item.event.transaction)
 
 
-# --- what statements take too ---------------------------------------------------------------------------------------
+# --- shared with statements -------------------------------------------------------------------------------------------
 
 
 async def entries(
     session: Session, subject: bytes, after: Cursor | None = None
 ) -> AsyncIterator[tuple[EventAt, Booked]]:
-    """All entries that somebody has a part in, or that are about a hold, from a place on: the first that this node
-    knows."""
+    """Yield the entries that involve a holder or a hold, from `after` or else from the node's first event."""
     after = after or await first_position(session.rpc)
     async for item in events_of(session.rpc, (contract.BOOKED.name,), subject, after):
         yield item, codec.decode(item.event.data, Booked, EVENT_BYTES_MAX)
 
 
 async def at(session: Session, subject: bytes, time_ms: int) -> Cursor:
-    """A place before all events about somebody from that block time on, and behind nearly all others: found by halving
-    the chain, one event at a time."""
+    """Return a cursor before all of the subject's events from `time_ms` on, and after nearly all earlier ones.
+
+    This is a binary search over block heights that fetches one event for each step.
+    """
     low = await first_position(session.rpc)
     if not time_ms:
         return low
@@ -227,7 +237,7 @@ async def at(session: Session, subject: bytes, time_ms: int) -> Cursor:
 
 
 def change(told: Booked, currency: Currency) -> int:
-    """So much more its holder has after an entry, or less."""
+    """Return the signed change that an entry makes to its holder's balance."""
     more = told.after - told.before
     return -more if told.holder == currency.issuer else more
 

@@ -1,7 +1,7 @@
-"""A statement: the entries of one account in their order, with what there was before and after.
+"""Account statements: one account's entries in order, with opening and closing balances.
 
-Entries are numbered, and each begins with what the one before it ended with. So a node that keeps one back, or makes
-one up, is found out: by a gap, by a sum, or by the balance in certified state, with which the last entry ends.
+Entries are numbered, and each starts from the previous balance. If a node omits or invents an entry, the client
+sees a gap, a wrong sum, or a final balance that differs from certified state.
 """
 
 from __future__ import annotations
@@ -36,21 +36,23 @@ COLUMNS: Final = (
     "transaction",
 )
 VOUCHERS: Final = "vouchers"
-"""Stands where others have a name."""
+"""The label that replaces the counterparty's name in voucher entries."""
 LOOKED_BACK_MS: Final = (DAY_MS // 24, 7 * DAY_MS, 90 * DAY_MS, UINT_MAX)
-"""So long before a period the entry is looked for that it follows on."""
+"""The successively longer intervals that are searched for the last entry before a period."""
 FAULTS_MAX: Final = 5
-"""So many are told."""
+"""The maximum number of faults that a statement reports."""
 
 
 What = Literal["came back", "held", "paid", "received", "taken"]
-"""`taken`: from a hold of somebody else's."""
+"""The kind of an entry. `taken` means received from another party's hold."""
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """So much more, or less, and the balance after it. `other` is whom it came from or went to; None: whoever has the
-    voucher. `payment` is the name under which an application relies on it."""
+    """One statement entry: the signed change and the resulting balance.
+
+    `other` is the counterparty, or None for a voucher's bearer. `payment` is the payment reference, if any.
+    """
 
     number: int
     time_ms: int
@@ -65,7 +67,10 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """The entries of a period. `faults` say what is missing or does not add up; where there are none, it is whole."""
+    """An account's entries for a period.
+
+    `faults` lists gaps and wrong sums, and is empty if the statement is complete.
+    """
 
     currency: Currency
     holder: bytes
@@ -83,14 +88,17 @@ async def statement(
     since_ms: int = 0,
     until_ms: int = UINT_MAX,
 ) -> Statement:
-    """What was booked on an account from one block time to before another: the session's own, unless it says whose."""
+    """Return an account's statement from `since_ms` up to but excluding `until_ms`.
+
+    The default holder is the caller.
+    """
     who = holder or session.identity
     account, height = await _account(session, currency, who)
     known = await _entries(session, currency, who, since_ms, until_ms, height)
     faults = _faults(known, None if known and known[-1].time_ms >= until_ms else account)
     is_cut = known[0].number > 0 and known[0].time_ms >= since_ms if known else account.entries > 0
     if is_cut and not await _is_known_since(session, since_ms):
-        faults.insert(0, "this node does not know its first entries")
+        faults.insert(0, "this node does not have the account's first entries")
     before = [one for one in known if one.time_ms < since_ms]
     within = [one for one in known if since_ms <= one.time_ms < until_ms]
     opening = known[0].balance - known[0].change if known else account.balance
@@ -101,8 +109,10 @@ async def statement(
 
 
 def to_csv(found: Statement, name: Callable[[bytes], str], note: Callable[[bytes], str]) -> bytes:
-    """One row an entry, oldest first (RFC 4180, UTF-8). `name` says what somebody is called, `note` what was written
-    down of a transaction; empty where nothing is known."""
+    """Return the statement as CSV (RFC 4180, UTF-8), oldest entry first.
+
+    `name` maps an id to a display name and `note` maps a transaction to its note. Both return "" if there is none.
+    """
     digits = found.currency.digits
     rows = (
         (
@@ -124,11 +134,11 @@ def to_csv(found: Statement, name: Callable[[bytes], str], note: Callable[[bytes
     return csv_writer.write([COLUMNS, *rows])
 
 
-# --- whether it is whole --------------------------------------------------------------------------------------------
+# --- completeness checks ----------------------------------------------------------------------------------------------
 
 
 async def _account(session: Session, currency: Currency, who: bytes) -> tuple[contract.Account, int]:
-    """The account in certified state, and the height that it is of. Its issuer's balance is what it owes."""
+    """Return the account from certified state, with the height of that state. An issuer's balance is negative."""
     if who == currency.issuer:
         raw, height = await session.rpc.state(contract.CURRENCIES.key(currency.id))
         issued = None if raw is None else contract.CURRENCIES.decode(raw)
@@ -140,7 +150,7 @@ async def _account(session: Session, currency: Currency, who: bytes) -> tuple[co
 async def _entries(
     session: Session, currency: Currency, who: bytes, since_ms: int, until_ms: int, height: int
 ) -> list[Entry]:
-    """Those of the period, with the one before it and the one after it, if there are any."""
+    """Return the entries of the period, plus the entry before it and the entry after it if they exist."""
     known: list[Entry] = []
     end_ms = since_ms
     for back_ms in LOOKED_BACK_MS:
@@ -163,28 +173,28 @@ async def _entries(
 async def _own(
     session: Session, currency: Currency, who: bytes, since_ms: int, height: int = UINT_MAX
 ) -> AsyncIterator[Entry]:
-    """The account's own entries from about that block time on, up to a height."""
+    """Yield the account's entries from about `since_ms` up to `height`."""
     async for item, told in queries.entries(session, who, await queries.at(session, who, since_ms)):
         if (told.currency, told.holder) == (currency.id, who) and item.cursor.height <= height:
             yield _entry(item, told, currency)
 
 
 def _faults(known: Sequence[Entry], account: contract.Account | None) -> list[str]:
-    """What is missing between entries, or does not add up. `account` is what the last one leaves."""
+    """Describe gaps and wrong sums in the entries. `account` is the state that the last entry should produce."""
     found = []
     for one, following in pairwise(known):
         if following.number != one.number + 1:
-            found.append(f"between entries {one.number} and {following.number} some are missing")
+            found.append(f"entries are missing between {one.number} and {following.number}")
         elif following.balance - following.change != one.balance:
-            found.append(f"entry {following.number} does not begin with what entry {one.number} left")
+            found.append(f"entry {following.number} does not start from the balance after entry {one.number}")
     last = known[-1] if known else None
     if account and last and (last.number + 1, last.balance) != (account.entries, account.balance):
-        found.append(f"after entry {last.number} the ledger has another balance")
+        found.append(f"the balance after entry {last.number} differs from the ledger")
     return found
 
 
 async def _is_known_since(session: Session, since_ms: int) -> bool:
-    """Whether the node's chain began with a snapshot, and has all events from that time on."""
+    """Return whether the node started from a snapshot but has all events from `since_ms` on."""
     beginning = await first_position(session.rpc)
     if beginning == BEFORE_ALL:
         return False

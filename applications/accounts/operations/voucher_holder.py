@@ -1,10 +1,10 @@
-"""What whoever has a voucher signs, at home or on their phone: any member hands it in
-(`client/operations/identity/carrying.py`).
+"""Operations that a voucher's bearer signs on their own device and any member relays.
 
-    waits = home.pledge(voucher, chain_id, clinic, 25_00, Awaited("visit.owed", clinic, visit), until_ms, soon)
-    await carry(rpc, [waits, booking])      # the money first: the booking relies on it
+    waits = voucher_holder.pledge(voucher, chain_id, clinic, 25_00, awaited, until_ms, soon)
+    await carry(rpc, [waits, booking])      # pledge first: the booking relies on it
 
-Nobody gains by handing in what stands here, so it names nobody who must.
+The relayer gains nothing from these operations, so they do not name one. See
+`client/operations/identity/carrying.py`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def pledge(
     until_ms: int,
     not_after_ms: int,
 ) -> Carried[contract.Pledge]:
-    """So many minor units of a voucher wait for somebody until then. To be handed in before `not_after_ms`."""
+    """Sign a pledge of `amount` minor units to `to` until `until_ms`. It must be submitted before `not_after_ms`."""
     body = contract.Pledge(voucher.hold, to, amount, fact, until_ms, carried.UNSIGNED)
     return carried.sign(voucher.signing, chain_id, "accounts.pledge", body, not_after_ms=not_after_ms)
 
@@ -32,7 +32,9 @@ def pledge(
 def grant(
     voucher: Voucher, chain_id: bytes, programme: bytes, currency: bytes, amount: int, not_after_ms: int
 ) -> Carried[contract.Grant]:
-    """So much that was earned of a programme becomes this new voucher. To be handed in before `not_after_ms`, behind
-    what makes the fact that it was earned."""
+    """Sign the operation that funds a new voucher with an amount earned from a programme.
+
+    It must be submitted before `not_after_ms`, and after the operation that attests the reward.
+    """
     body = contract.Grant(programme, currency, voucher.hold, voucher.signing.public, amount, carried.UNSIGNED)
     return carried.sign(voucher.signing, chain_id, "accounts.grant", body, not_after_ms=not_after_ms)

@@ -1,5 +1,4 @@
-"""What became of the parts of a file, or of many claims at once: each counts or is refused by itself, and one that is
-refused holds up no other."""
+"""Batch processing for the claims commands. Each item succeeds or fails independently of the others."""
 
 from __future__ import annotations
 
@@ -14,13 +13,13 @@ from consilium.applications.claims.formats.input_items import Part, Parts
 from consilium.ledger.api import Refused
 
 AT_ONCE: Final = 64
-"""What is done within moments goes as one transaction."""
+"""The maximum number of concurrent items. Operations that are close in time share one transaction."""
 
 _T = TypeVar("_T")
 
 
 class Outcome(NamedTuple):
-    """What became of one. `called` is what people call it."""
+    """The result of one item in a batch. `called` is its display name, and `said` is a summary."""
 
     called: str
     said: str
@@ -35,8 +34,11 @@ async def each(
     called: Callable[[_T], str],
     about: Callable[[_T], Hashable],
 ) -> list[Outcome]:
-    """What became of each, in their order. Those that are `about` the same go one after the other. Once no node answers
-    the rest is not tried: who hands in all of it again does nothing twice."""
+    """Run `act` on each item concurrently, and return the outcomes in input order.
+
+    Items with the same `about` key run in sequence. After an RPC failure, the remaining items are not attempted.
+    Resubmitting the whole batch is safe because it is idempotent.
+    """
     room = asyncio.Semaphore(AT_ONCE)
     groups: defaultdict[Hashable, list[int]] = defaultdict(list)
     for place, one in enumerate(things):
@@ -63,7 +65,7 @@ async def each(
 async def each_part(
     parts: Parts[_T], act: Callable[[_T], Awaitable[Outcome]], about: Callable[[_T], Hashable]
 ) -> list[Outcome]:
-    """The same for the parts of a file, each refusal with its line."""
+    """Run `act` on each resource in a file, as `each` does, and add the line number to each error."""
 
     async def one(part: Part[_T]) -> Outcome:
         if isinstance(part.said, Refused):
@@ -83,8 +85,10 @@ async def each_part(
 
 
 def answer(done: Sequence[Outcome], what: str) -> Answer:
-    """All outcomes; of one alone its own sentence. The status is 1 where one was refused. Raises Refused where there is
-    one alone, and it was refused."""
+    """Format the outcomes as a table, with exit status 1 if any item failed.
+
+    A single outcome is shown as one sentence, or raised as Refused if it failed.
+    """
     if len(done) == 1 and done[0].refusal is None:
         return Answer([done[0].value], done[0].said)
     if len(done) == 1 and done[0].refusal is not None:
@@ -94,7 +98,7 @@ def answer(done: Sequence[Outcome], what: str) -> Answer:
     rows = [(one.called, _said(one)) for one in done]
     title = f"{len(done)} {what}" + (f", {refused} refused" if refused else "")
     status = ExitStatus.REFUSED if refused else ExitStatus.OK
-    return Answer([_value(one) for one in done], table(title, ("which", "what became of it"), rows), status)
+    return Answer([_value(one) for one in done], table(title, ("which", "result"), rows), status)
 
 
 def _value(outcome: Outcome) -> Json:
@@ -109,9 +113,9 @@ def _said(outcome: Outcome) -> str:
     refusal = outcome.refusal
     if refusal is not None:
         return f"{refusal.code}: {_why(refusal, outcome.line)}"
-    return outcome.said.removeprefix(f"{outcome.called}: ")  # it stands beside
+    return outcome.said.removeprefix(f"{outcome.called}: ")  # the first column already shows it
 
 
 def _why(refusal: Refused, line: int | None) -> str:
-    """A refusal's words, behind the line."""
+    """Return the error's text, prefixed with the line number if it is known."""
     return refusal.words if line is None else f"line {line}: {refusal.words}"

@@ -1,5 +1,4 @@
-"""What the commands of claims have in common: the institution's book, the card that a patient shows, which claim is
-meant, and the parts of a file that is handed in."""
+"""Shared context of the claims commands: the institution's local database, member cards and claim look-up."""
 
 from __future__ import annotations
 
@@ -31,24 +30,24 @@ from consilium.ledger.api import Refused
 
 SIDES: Final[tuple[Side, ...]] = ("payer", "provider")
 DOCUMENTS: Final = (".json", ".ndjson", ".xml")
-"""How files are called that systems write."""
+"""File extensions that mark an argument as a FHIR file and not a claim number."""
 
 BookOption = Annotated[
     Path | None,
     option(
         "--book FILE",
-        "Where the institution keeps its claims.",
-        show_default=f"`{BOOK_FILE}` in the node's folder, else here",
+        "The institution's local claims database.",
+        show_default=f"`{BOOK_FILE}` in the node's folder, or else in the current folder",
     ),
 ]
 ClaimArgument = Annotated[
-    str, argument("CLAIM", "Its number, what your system calls it, or how its id on the ledger begins.")
+    str, argument("CLAIM", "The claim's number, its identifier in your system, or a prefix of its ledger id.")
 ]
 
 
 @dataclass(frozen=True)
 class Office:
-    """An institution with its book open, which knows what happened until now."""
+    """An institution's session and its open claims database, synchronised with the ledger."""
 
     session: Session
     book: Book
@@ -56,42 +55,41 @@ class Office:
 
     @cached_property
     def paying(self) -> Paying:
-        """As a payer."""
+        """The payer's workflows."""
         return Paying(self.session, self.book)
 
     @cached_property
     def billing(self) -> Billing:
-        """As a provider."""
+        """The provider's workflows."""
         return Billing(self.session, self.book)
 
     @property
     def today(self) -> date:
-        """The day here."""
+        """Today's date in the local time zone."""
         return today(self.session)
 
     async def seen(self, ids: Sequence[bytes]) -> list[Seen]:
-        """Claims of the book, and how far they are."""
+        """Return the claims with these ids from the local database, each with its ledger state."""
         claims = [one for identifier in ids if (one := await self.book.claim(identifier)) is not None]
         states = await client.look(self.session, [one.id for one in claims])
         return [Seen(*pair) for pair in zip(claims, states, strict=True)]
 
     async def claims(self, *, everything: bool = False) -> list[Seen]:
-        """The institution's claims as payer and provider, oldest first: those with which somebody has something left to
-        do, or all."""
+        """Return the institution's open claims as payer and provider, oldest first, or all of them if `everything`."""
         ask = self.book.ids if everything else self.book.open_ids
         ids = [one for side in SIDES for one in await ask(side, self.session.identity)]
         found = await self.seen(list(dict.fromkeys(ids)))
         return [one for one in found if everything or not one.is_used_up]
 
     async def appeal(self, seen: Seen) -> str | None:
-        """Why the provider disagrees, where an appeal is open."""
+        """Return the provider's reason for the open appeal, or None if there is none."""
         if seen.state is None or seen.state.appealed is None:
             return None
         view = await self.billing.view(seen.claim)
         return (await client.appeal_of(self.session, view, seen.claim.id)).reason
 
     async def by_plan(self, seen: Seen) -> Reply | None:
-        """What the plan says to a claim that waits for this payer."""
+        """Return the plan's adjudication of a claim that awaits this payer, or None if there is none."""
         if not seen.waits or seen.claim.payer != self.session.identity:
             return None
         with suppress(Refused):
@@ -99,7 +97,7 @@ class Office:
         return None
 
     async def over(self, time_ms: int) -> list[bytes]:
-        """Claims and payments of the book whose time on the ledger is over."""
+        """Return the ids of local claims and payments whose retention period on the ledger has ended."""
         found = [
             one.claim.id
             for one in await self.claims(everything=True)
@@ -112,29 +110,29 @@ class Office:
         ]
 
     async def to_answer(self) -> list[KnownClaim]:
-        """Claims and appeals that wait for this payer."""
+        """Return the claims and appeals that await this payer's decision."""
         found = await self.seen(await self.book.open_ids("payer", self.session.identity))
         return [one.claim for one in found if one.waits]
 
     async def claim(self, typed: str) -> KnownClaim:
-        """The claim that somebody means. Raises Refused `claims.unknown_claim`."""
+        """Look up a claim by number, identifier or id prefix. Raises Refused `claims.unknown_claim`."""
         return await billing.named(self.book, typed, self.session.identity)
 
 
 def today(session: Session) -> date:
-    """By this computer's calendar."""
+    """Return today's date in this computer's time zone."""
     return datetime.fromtimestamp(session.clock_ms / 1000, UTC).astimezone().date()
 
 
 @asynccontextmanager
 async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[Office]:
-    """The institution's book, brought up to date."""
+    """Open the institution's claims database and synchronise it with the ledger."""
     async with Book(path or (folder_of(chosen) or Path()) / BOOK_FILE) as book:
         yield await opened_with(session, book)
 
 
 async def opened_with(session: Session, book: Book) -> Office:
-    """The same with a book that is open. What broke off is brought to its end first, and what came in is read."""
+    """Resume interrupted submissions and synchronise an already open claims database with the ledger."""
     busy = Together(
         session.rpc,
         session.genesis,
@@ -149,7 +147,7 @@ async def opened_with(session: Session, book: Book) -> Office:
 
 
 def file_or_name(text: str) -> Path | str:
-    """A file that is handed in, or what a claim is called. Raises Refused `cli.unreadable`."""
+    """Parse an argument as a file path or else as a claim's name. Raises Refused `cli.unreadable`."""
     path = named_file(text)
     if path is not None:
         return path
@@ -162,23 +160,28 @@ def file_or_name(text: str) -> Path | str:
 
 
 def shown_card(text: str) -> bytes:
-    """What a patient shows of a card (16 bytes), by a code or link that somebody typed or scanned, or a file in which
-    it stands. Of the patient's own code no more is taken. Raises Refused `claims.bad_code`."""
+    """Return the 16-byte provider-facing part of a member card, from a code, a link or a file.
+
+    Given the patient's private code, it returns only that part. Raises Refused `claims.bad_code`.
+    """
     return _only({Card(b"", one).look if cards.is_whole(one) else one for one in _codes(text)}, text)
 
 
 def whole_card(text: str) -> bytes:
-    """A card's secret (16 bytes), by the patient's own code, as `shown_card`. Raises Refused `claims.bad_code`."""
+    """Return a member card's 16-byte secret from the patient's private code, link or file.
+
+    Raises Refused `claims.bad_code`.
+    """
     found = _codes(text)
     whole = {one for one in found if cards.is_whole(one)}
     if found and not whole:
-        raise BAD_CODE("this one is shown at counters: take the other, which only the patient has")
+        raise BAD_CODE("this is the code for providers: use the patient's private code")
     return _only(whole, text)
 
 
 def asked_card(card: str | None) -> str:
-    """The code that was typed, or is typed now: on the command line others on this computer could see it."""
-    return card if card is not None else str(typer.prompt("The card's code", err=True))
+    """Return the card code, prompting for it if it is missing. Other local users can see command-line arguments."""
+    return card if card is not None else str(typer.prompt("Member card code", err=True))
 
 
 def _codes(text: str) -> list[bytes]:
@@ -188,5 +191,5 @@ def _codes(text: str) -> list[bytes]:
 
 def _only(found: set[bytes], text: str) -> bytes:
     if len(found) != 1:
-        raise BAD_CODE(f"{text}: {len(found) or 'no'} cards stand in it; type the code of one")
+        raise BAD_CODE(f"{text}: it contains {len(found) or 'no'} cards; type the code of one")
     return next(iter(found))

@@ -1,4 +1,4 @@
-"""`consilium claims figures`, `consilium claims check-figures`: what payers publish of their authorisations."""
+"""The `consilium claims figures` and `check-figures` commands, for payers' prior authorisation metrics."""
 
 from __future__ import annotations
 
@@ -38,25 +38,27 @@ app = group()
 async def figures(
     session: Session,
     chosen: Node,
-    year: Annotated[int, argument("YEAR", "In which it was asked.", min=1970, max=9998)],
+    year: Annotated[int, argument("YEAR", "The year in which the requests were made.", min=1970, max=9998)],
     payer: Annotated[
         bytes | None,
         argument(
             "PAYER",
-            "Whose figures: an institution's.",
+            "The payer to report on.",
             parser=identity_id,
-            show_default="the institution of the node's folder",
+            show_default="the institution that runs the node",
         ),
     ] = None,
     out: Annotated[
         Path | None,
-        variant(options.OutFile, "Write them to publish: as JSON where the name ends so, else as CSV."),
+        variant(
+            options.OutFile, "Write the metrics to a file: JSON if the name ends in .json, otherwise CSV."
+        ),
     ] = None,
 ) -> Answer:
-    """Count how a payer answered requests for authorisations in a year, and how long it took.
+    """Report a payer's prior authorisation decisions and turnaround times for a year.
 
-    CMS-0057-F asks payers in the United States to publish this. It follows from the ledger, so whoever has a node gets
-    the same.
+    CMS-0057-F requires payers in the United States to publish these metrics. They are computed from the ledger, so
+    every node gets the same result.
     """
     found = await yearly.figures(session, payer or chosen.institution().identity, year)
     value = {**yearly.made_from(found), "figures": [_plain(row) for row in found.rows]}
@@ -72,18 +74,18 @@ async def figures(
 @unsigned
 async def check_figures(
     session: Session,
-    file: Annotated[Path, argument("FILE", "The file as the payer published it.")],
+    file: Annotated[Path, argument("FILE", "The metrics file that the payer published.")],
 ) -> Answer:
-    """Hold a payer's published figures against the ledger. Status 1: they are not what follows from it."""
+    """Verify a payer's published metrics against the ledger. Exits with status 1 if they differ."""
     told = await yearly.differing(session, read_given(file, FILE_BYTES_MAX))
     value = {"right": not told, "differing": told}
     if not told:
-        return Answer(value, "These figures follow from the ledger.")
-    return Answer(value, "\n".join(("The ledger says otherwise:", *told)), ExitStatus.REFUSED)
+        return Answer(value, "These figures match the ledger.")
+    return Answer(value, "\n".join(("These figures differ from the ledger:", *told)), ExitStatus.REFUSED)
 
 
 def _plain(row: Row) -> dict[str, Any]:
-    """For programs; numbers keep their digits."""
+    """Return a row as JSON fields. Decimals become strings so that they keep their precision."""
     return {
         name: one if isinstance(one, int) else str(one)
         for name, one in asdict(row).items()
@@ -92,14 +94,14 @@ def _plain(row: Row) -> dict[str, Any]:
 
 
 def _table(found: Figures) -> Any:
-    """What was asked for; figures that are about nothing are left out."""
+    """Format the metrics as a table, omitting rows with a count of zero."""
     rows = [
         (row.requests, row.figure, f"{row.count} of {row.of}", _share(row), row.rule)
         for row in found.rows
         if row.count
     ]
-    title = f"Authorisations that were asked for in {found.year}, up to block {found.last}"
-    return table(title, ("requests", "figure", "how many", "share or time", "42 CFR 422.122"), rows)
+    title = f"Prior authorisation requests in {found.year}, up to block {found.last}"
+    return table(title, ("requests", "figure", "count", "share or time", "42 CFR 422.122"), rows)
 
 
 def _share(row: Row) -> str:

@@ -1,6 +1,6 @@
-"""What clerks type, as the FHIR resources that everybody else writes: a coverage, a claim, one for the next payer.
+"""Build FHIR Coverage, Claim and eligibility resources from command-line options.
 
-Typed twice it is the same document, with the same number. So it is known again, and counts once.
+The same input always produces the same document and number, so a repeated command is recognised as a duplicate.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ NUMBER_CHARS: Final = 10
 _OF_ONE_PAYER: Final = frozenset(
     {"id", "identifier", "insurer", "insurance", "meta", "patient", "related", "text"}
 )
-"""Members of a claim that the next payer's has otherwise."""
+"""The elements of a Claim that are specific to one payer and are not copied to the next payer's claim."""
 _NUMBER: Final = Tag("consilium/claims/typed-number/1")
 _ID: Final = re.compile(r"[0-9a-f]{32}")
 _UNITS: Final = re.compile(r"[0-9]{1,6}(?:\.[0-9]{1,3})?")
 
 
 class Service(NamedTuple):
-    """A service that somebody typed. `asked` is None where the plan has a price."""
+    """A service entered on the command line. `asked` is the charge, or None to use the plan's price."""
 
     code: str
     units: Decimal
@@ -58,14 +58,14 @@ class Service(NamedTuple):
 
 
 def units(text: str) -> Decimal:
-    """How many units of a service. Raises Refused `cli.bad_value`."""
+    """Parse a positive quantity of a service. Raises Refused `cli.bad_value`."""
     if not _UNITS.fullmatch(text.strip()) or not Decimal(text):
-        raise Refused("cli.bad_value", f"{text[:40]!r}: give 1, 6 or 0.5")
+        raise Refused("cli.bad_value", f"{text[:40]!r}: give a positive quantity such as 1, 6 or 0.5")
     return Decimal(text)
 
 
 def day(text: str) -> date:
-    """A day of the calendar. Raises Refused `cli.bad_value`."""
+    """Parse a calendar date. Raises Refused `cli.bad_value`."""
     try:
         return typed_dates.parse_day(text)
     except ValueError as error:
@@ -73,18 +73,18 @@ def day(text: str) -> date:
 
 
 def document_name(title: str) -> str:
-    """What a document can be called that has this title."""
+    """Convert a plan's title to a valid name for a published document."""
     return re.sub(r"[^a-z0-9]+", "-", title.casefold()).strip("-")[:NAME_CHARS_MAX] or "plan"
 
 
 def person_in(cover: Cover) -> bytes | None:
-    """The patient's id on the network, where a coverage says it."""
+    """Return the patient's network id from a coverage, or None if the coverage has none."""
     found = [one.rpartition("|")[2] for one in cover.patient if one.startswith(f"{PERSON}|")]
     return bytes.fromhex(found[0]) if found and _ID.fullmatch(found[0]) else None
 
 
 def coverage(payer: bytes, person: bytes, name: str, first_day: date | None, last_day: date | None) -> Cover:
-    """Of a patient, who has one with this payer."""
+    """Build the Coverage for a patient. Its identifier is derived from the payer and the patient."""
     said = {
         "resourceType": "Coverage",
         "identifier": [{"system": COVERAGE, "value": _number((payer, person))}],
@@ -108,8 +108,10 @@ def claim(
     number: str | None = None,
     authorisation: str | None = None,
 ) -> Bill:
-    """One service, billed to a coverage; or an authorisation for it. Raises Refused `cli.bad_value`, `money.*`,
-    `claims.nothing_asked`."""
+    """Build a claim or a prior authorisation request for one service.
+
+    Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`.
+    """
     name, called = _service(service.code, plan)
     currency, net = _sum(service, name, plan)
     about = (cover.view.look, name, service.first_day, service.units, net, use)
@@ -139,7 +141,7 @@ def claim(
 def question(
     cover: KnownCover, plan: Plan | None, services: Sequence[str], first_day: date | None, today: date
 ) -> Question:
-    """Whether a patient is covered, and what services would cost. Raises Refused `cli.bad_value`."""
+    """Build an eligibility request for a patient and some services. Raises Refused `cli.bad_value`."""
     named = [_service(one, plan) for one in services]
     said = {
         "resourceType": "CoverageEligibilityRequest",
@@ -156,11 +158,13 @@ def question(
 
 
 def onwards(before: KnownClaim, cover: KnownCover, today: date, number: str | None = None) -> Bill:
-    """The same services for the next payer, with the answers of those before it. Raises Refused
-    `claims.nothing_asked`."""
+    """Build the claim to the next payer for the same services, referring to the earlier payers' responses.
+
+    Raises Refused `claims.nothing_asked`.
+    """
     said = original(before.text.bill)
     if not said or before.reply is None:
-        raise NOTHING_ASKED("the payer before this one has not answered")
+        raise NOTHING_ASKED("the previous payer has not responded")
     earlier = [{**one, "focal": False} for one in parts(said.get("insurance"))]
     for one in earlier:
         one.setdefault("claimResponse", write.reference(before.reply.reply.names))
@@ -171,7 +175,7 @@ def onwards(before: KnownClaim, cover: KnownCover, today: date, number: str | No
 
 
 def reply(claim: KnownClaim, denied: str | None, today: date) -> Reply:
-    """A payer's answer in a word: all that is asked; or nothing, and why it is `denied`."""
+    """Build a response that approves the claim in full, or that denies it for the reason `denied`."""
     bill = claim.text.bill
     before = {one.number: one for answer in claim.text.earlier for one in answer.reply.lines}
     lines = tuple(_decided(line, before.get(line.number), denied) for line in bill.lines)
@@ -194,7 +198,7 @@ def reply(claim: KnownClaim, denied: str | None, today: date) -> Reply:
     )
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def _decided(line: Line, before: Decided | None, denied: str | None) -> Decided:
@@ -224,18 +228,18 @@ def _bill(said: Json, cover: KnownCover, insurance: Sequence[Json], number: str)
 
 
 def _number(about: Sequence[Any]) -> str:
-    """A number that follows from what it is about."""
+    """Derive a deterministic document number from the given values."""
     return _NUMBER.digest(repr(about).encode()).hex()[:NUMBER_CHARS].upper()
 
 
 def _service(code: str, plan: Plan | None) -> tuple[str, str]:
-    """The whole name of a service of which somebody typed the code, and what the plan calls it."""
+    """Resolve a typed service code to `system|code` and the plan's title for the service."""
     known: Names = () if plan is None else tuple(one for entry in plan.services for one in entry.codes)
     found = [one for one in known if one.rpartition("|")[2].casefold() == code.casefold()]
     if "|" not in code and len(found) != 1:
         listed = ", ".join(one.rpartition("|")[2] for one in known)
         raise Refused(
-            "cli.bad_value", f"{code[:80]!r}: give SYSTEM|CODE, or one of the plan's: {listed[:200]}"
+            "cli.bad_value", f"{code[:80]!r}: give SYSTEM|CODE, or one of the plan's codes: {listed[:200]}"
         )
     name = code if "|" in code else found[0]
     place = None if plan is None else plan.entry_for((name,))
@@ -243,17 +247,17 @@ def _service(code: str, plan: Plan | None) -> tuple[str, str]:
 
 
 def _sum(service: Service, name: str, plan: Plan | None) -> tuple[str, int]:
-    """The currency, and what is asked in its minor units."""
+    """Return the currency and the charge in minor units, using the plan's price if no charge was given."""
     if service.asked is None:
         place = None if plan is None else plan.entry_for((name,))
         listed = None if plan is None or place is None else listed_price(plan.services[place], service.units)
         if plan is None or listed is None:
-            raise NOTHING_ASKED("the plan has no price for it: say one (`--sum`)")
+            raise NOTHING_ASKED("the plan has no price for this service: give one with `--sum`")
         return plan.currency, listed
     text, code = money.with_currency(service.asked)
     currency = code or ("" if plan is None else plan.currency)
     if not currency:
-        raise Refused("money.bad_currency", f"{service.asked}: say in which")
+        raise Refused("money.bad_currency", f"{service.asked}: add a currency code")
     units = money.minor_units(text, money.digits_of(currency))
     if units <= 0:
         raise Refused("money.not_positive", service.asked)

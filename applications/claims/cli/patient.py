@@ -1,4 +1,4 @@
-"""`consilium claims mine`, `slip`: what patients do, who need not be enrolled."""
+"""The `consilium claims mine` and `slip` commands for patients, who do not need to be enrolled."""
 
 from __future__ import annotations
 
@@ -38,12 +38,16 @@ app = group()
 
 OwnCard = Annotated[
     str | None,
-    argument("[CARD]", "The code that only you have, or a file with it.", show_default="you are asked"),
+    argument(
+        "[CARD]",
+        "The private code from your member card, or a file that contains it.",
+        show_default="prompted for",
+    ),
 ]
 
 
 async def _card(session: Session, typed_card: str | None) -> Card:
-    """The patient's card, with its payer. Raises Refused `claims.bad_code`, `claims.unknown_card`."""
+    """Return the patient's member card with its payer. Raises Refused `claims.bad_code`, `claims.unknown_card`."""
     secret = context.whole_card(context.asked_card(typed_card))
     shown = await client.payer_of(session, Card(b"", secret).look)
     return Card(shown.payer, secret)
@@ -64,14 +68,14 @@ async def mine(
         Path | None,
         option(
             "--fhir FILE",
-            "Write what was answered for your own programs: ExplanationOfBenefit, as CARIN Blue Button has it.",
+            "Export the decided claims as FHIR ExplanationOfBenefit resources (CARIN Blue Button).",
             parser=free_path,
         ),
     ] = None,
 ) -> Answer:
-    """Read all that was billed for you, whoever sent it: what your insurer pays, what you pay, and why.
+    """See all claims for your care, from any provider: what your insurer pays, what you pay, and why.
 
-    You need no account. Any node answers, and does not learn who asks.
+    You do not need an account. You can use any node, and it does not learn who you are.
     """
     own = await _card(session, card)
     found = await patient_claims.mine(session, own)
@@ -90,27 +94,27 @@ async def mine(
         for one, says in told
     ]
     if not found:
-        return Answer(values, "Nothing was billed for you.")
+        return Answer(values, "There are no claims for your care.")
     return Answer(values, "\n\n".join("\n".join(says) for _, says in told))
 
 
 def _told(one: Mine, payer: bytes, time_ms: int) -> list[str]:
-    """A claim in plain words, a paragraph each."""
+    """Explain a claim to the patient in plain language, as a list of paragraphs."""
     provider, insurer = (_called(who) for who in (one.state.provider, payer))
     if one.bill is None:
-        return [f"{provider} billed something. Its text is not to be had any more: ask {provider}."]
+        return [f"{provider} sent a claim, but its details are no longer available. Ask {provider} for them."]
     reply = None if one.reply is None else one.reply.reply
     said = explanations.told(one.bill.bill, one.state, reply, time_ms, provider=provider, payer=insurer)
     return [one_line(paragraph) for paragraph in said]
 
 
 def _called(who: bytes) -> str:
-    """What people call an institution, or its id."""
+    """Return an institution's display name, or its id if the name is unknown."""
     return naming.current().called(who) or who.hex()
 
 
 def _statements(found: Sequence[Mine]) -> bytes:
-    """A Bundle with a statement for each claim that was answered."""
+    """Return a FHIR Bundle with an ExplanationOfBenefit for each adjudicated claim."""
     statements = [
         write_explanation(one.bill.bill, one.reply.reply)
         for one in found
@@ -127,34 +131,35 @@ def _statements(found: Sequence[Mine]) -> bytes:
 @unsigned
 async def slip(
     session: Session,
-    provider: Annotated[bytes, option("--for WHO", "Who treated you.", parser=identity_id)],
+    provider: Annotated[bytes, option("--for WHO", "The provider that treated you.", parser=identity_id)],
     out: options.OutFile,
     card: OwnCard = None,
     day: Annotated[
-        date | None, option("--day DAY", "When it was.", parser=parsers.day, show_default="today")
+        date | None,
+        option("--day DAY", "The date of the treatment.", parser=parsers.day, show_default="today"),
     ] = None,
     again: Annotated[
         int,
         option(
             "--again N",
-            "The second, third… service of that day by the same provider.",
+            "Use 2, 3 and so on for further treatments by the same provider on the same day.",
             min=1,
             max=SLIPS_OF_A_DAY,
             show_default=False,
         ),
     ] = 1,
 ) -> Answer:
-    """Confirm that somebody treated you: a file for them, which does not say what for. Nothing is sent.
+    """Confirm that a provider treated you, by writing a file to give to them. Nothing is sent.
 
-    Some insurers pay for some treatments only with it.
+    The file does not say what the treatment was. Some insurers require this confirmation for some treatments.
     """
     own = await _card(session, card)
     known = await client.identity_of(session, provider)
     if known.author_point is None:
-        raise Refused("cli.bad_value", f"{provider.hex()} is no institution")
+        raise Refused("cli.bad_value", f"{provider.hex()} is not an institution")
     when = day or context.today(session)
     if when > context.today(session):
-        raise Refused("cli.bad_value", f"{when} has not come: confirm what you were given")
+        raise Refused("cli.bad_value", f"{when} is in the future: confirm only treatment that you have had")
     signed = client.slip(session, own, provider, when, session.clock_ms, again - 1)
     write_new(out, confirmations.write(own, signed), SECRET_MODE)
     value = {"file": str(out), "provider": provider.hex(), "day": when.isoformat()}

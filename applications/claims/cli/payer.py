@@ -1,4 +1,4 @@
-"""`consilium claims plan`, `cover`, `answer`, `pay`: what payers do."""
+"""The `consilium claims plan`, `cover`, `answer` and `pay` commands for payers."""
 
 from __future__ import annotations
 
@@ -67,33 +67,33 @@ async def plan(
     session: Session,
     what: Annotated[
         str,
-        argument(
-            "FILE|EXAMPLE", f"The plan; or an example that comes with this program: {', '.join(examples())}."
-        ),
+        argument("FILE|EXAMPLE", f"The plan file, or a built-in example: {', '.join(examples())}."),
     ],
     copy: Annotated[
         Path | None,
-        option("--copy FILE", "Publish nothing: write it to a file, to be changed.", parser=free_path),
+        option(
+            "--copy FILE", "Write the plan to a file for editing instead of publishing it.", parser=free_path
+        ),
     ] = None,
     name: Annotated[
         str | None,
         option(
             "--name NAME",
-            "The same for all versions: small letters, digits, dots and hyphens.",
-            show_default="what the plan is called",
+            "The name that all versions share: lower-case letters, digits, dots and hyphens.",
+            show_default="derived from the plan's title",
         ),
     ] = None,
 ) -> Answer:
-    """Publish what a plan covers, once it is checked. Then payer, clinics and patients work out the same answers.
+    """Validate and publish a benefit plan, so that payer, providers and patients calculate the same benefits.
 
-    A later version takes its place from the first day that it names.
+    A later version replaces it from that version's start date.
     """
     raw = _plan_file(what)
     found = read_plan(raw)
     if copy is not None:
         write_new(copy, raw)
         return Answer(
-            {"file": str(copy)}, f"{copy}: change it, and publish it with `consilium claims plan {copy}`"
+            {"file": str(copy)}, f"{copy}: edit it, then publish it with `consilium claims plan {copy}`"
         )
     called = name or parsers.document_name(found.name)
     digest = document_digest(session.identity, called, found.version, JSON, raw)
@@ -106,18 +106,20 @@ async def plan(
         "version": found.version,
         "from": found.from_day.isoformat(),
     }
-    return Answer(value, f"{found.name}, version {found.version}: `--plan {called}` covers somebody by it")
+    return Answer(
+        value, f"{found.name}, version {found.version}: use `--plan {called}` to cover a patient under it"
+    )
 
 
 def _plan_file(what: str) -> bytes:
-    """A file, or an example by its name."""
+    """Read a plan from a file, or from the built-in example with this name."""
     if what in examples() and not Path(what).exists():
         return files("consilium.applications.claims.plans").joinpath(f"{what}.json").read_bytes()
     return read_given(Path(what), DOCUMENT_BYTES_MAX)
 
 
 async def _plan(session: Session, text: str) -> bytes:
-    """The digest of a plan that somebody names. Raises Refused `claims.no_plan`."""
+    """Resolve a plan's name or digest to its digest. Raises Refused `claims.no_plan`."""
     if len(text) == 2 * DIGEST_BYTES:
         return hexadecimal(text, DIGEST_BYTES, "a document's digest")
     own = await documents.find(session.rpc, session.identity)
@@ -126,7 +128,9 @@ async def _plan(session: Session, text: str) -> bytes:
     ]
     if not found:
         known = ", ".join(one.about.name for one in own)
-        raise NO_PLAN(f"{text[:80]!r} is none that you have published; these are: {known or 'none'}")
+        raise NO_PLAN(
+            f"you have not published a plan called {text[:80]!r}; your plans are: {known or 'none'}"
+        )
     return found[0].digest
 
 
@@ -148,53 +152,55 @@ async def cover(
         Path | None,
         argument(
             "[FILE]",
-            "Coverages as your system writes them: FHIR R4, JSON or XML.",
-            show_default="what the options say",
+            "A file of FHIR R4 Coverage resources, in JSON or XML.",
+            show_default="built from the options",
         ),
     ] = None,
     patient: Annotated[
         bytes | None,
         variant(
             options.Patient,
-            "The patient's id on the network: the same for each of their insurers.",
+            "The patient's network id, which is the same for all of their insurers.",
             metavar="WHO",
-            show_default="as before, or as the file says",
+            show_default="unchanged, or from the file",
         ),
     ] = None,
     name: Annotated[
         str | None,
-        option(
-            "--name NAME", "What the patient is called, for you and for clinics.", show_default="as before"
-        ),
+        option("--name NAME", "The patient's name, which you and providers see.", show_default="unchanged"),
     ] = None,
     plan: Annotated[
         str | None,
-        option("--plan NAME|DIGEST", "The published plan that says what is paid.", show_default="as before"),
+        option(
+            "--plan NAME|DIGEST", "The published plan that defines the benefits.", show_default="unchanged"
+        ),
     ] = None,
     first_day: Annotated[
         date | None,
-        option("--from DAY", "The first day.", parser=parsers.day, show_default="as before, or today"),
+        option(
+            "--from DAY", "The first day of coverage.", parser=parsers.day, show_default="unchanged, or today"
+        ),
     ] = None,
     last_day: Annotated[
         date | None,
         variant(
             options.Until,
-            "The last day.",
+            "The last day of coverage.",
             metavar="DAY",
             parser=parsers.day,
-            show_default="as before, or none",
+            show_default="unchanged, or none",
         ),
     ] = None,
     print_to: Annotated[
         Path | None,
-        option("--print FILE", "Write the cards to print, as a page for browsers.", parser=free_path),
+        option("--print FILE", "Write the member cards to a printable HTML page.", parser=free_path),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Cover a patient, or change that: another last day ends it. The patient gets the card.
+    """Create or change a patient's coverage and issue their member card. Set a last day to end it.
 
-    The same again changes nothing.
+    Repeating the command changes nothing.
     """
     digest = None if plan is None else await _plan(session, plan)
     async with opened(session, chosen, book) as office:
@@ -203,7 +209,7 @@ async def cover(
         async def act(said: Cover) -> Outcome:
             done = await _cover(office, said, patient, digest)
             covered.append(done)
-            return Outcome("", f"shown at counters: {done.card.shown.code}", printout.value(done))
+            return Outcome("", f"code for providers: {done.card.shown.code}", printout.value(done))
 
         if file is None:
             said = await _typed_cover(office, patient, name, first_day, last_day)
@@ -211,7 +217,10 @@ async def cover(
             answer = printout.answer(covered[0])
         else:
             if name or first_day or last_day:
-                raise Refused("cli.bad_value", f"{file} says itself who is covered, and when")
+                raise Refused(
+                    "cli.bad_value",
+                    f"{file} already gives the names and dates: omit --name, --from and --until",
+                )
             parts = Parts(read_given(file, TRANSFER_BYTES_MAX), cover_of, "Coverage")
             done = await batches.each_part(parts, act, lambda one: one.names)
             answer = batches.answer(done, "coverages")
@@ -222,16 +231,19 @@ async def cover(
 
 
 async def _cover(office: Office, said: Cover, patient: bytes | None, plan: bytes | None) -> Covered:
-    """One coverage. What is not said stays as it was. Raises Refused `cli.bad_value`, `identity.unknown`."""
+    """Create or update one coverage, keeping values that are not given.
+
+    Raises Refused `cli.bad_value`, `identity.unknown`.
+    """
     known = next((one for one in await office.book.covers(said.names) if one.card is not None), None)
     before = None if known is None else known.text.person
     person = patient or parsers.person_in(said) or before
     if person is None:
-        raise Refused("cli.bad_value", "whose coverage is it? Give --patient")
+        raise Refused("cli.bad_value", "the coverage does not identify its patient: give --patient")
     if patient not in (
         None,
         before,
-    ):  # who types a digit wrong would cover somebody whom no other payer knows
+    ):  # a mistyped id would cover a person whom no other payer knows
         await office.session.identity_of(person)
     card = await office.paying.cover(said, person, plan or (None if known is None else known.text.plan))
     return Covered(card, said, person, naming.current().called(office.session.identity))
@@ -240,7 +252,7 @@ async def _cover(office: Office, said: Cover, patient: bytes | None, plan: bytes
 async def _typed_cover(
     office: Office, patient: bytes | None, name: str | None, first_day: date | None, last_day: date | None
 ) -> Cover:
-    """A coverage without a document of its own."""
+    """Build a coverage from command-line options, using the stored values as defaults."""
     if patient is None:
         raise Refused("cli.bad_value", "give a file, or at least --patient")
     payer = office.session.identity
@@ -256,7 +268,7 @@ async def _typed_cover(
     )
 
 
-# --- answers --------------------------------------------------------------------------------------------------------
+# --- adjudication -----------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -275,27 +287,33 @@ async def answer(
         list[str] | None,
         argument(
             "[FILE|CLAIM]...",
-            "Answers as your system writes them: FHIR ClaimResponse. Or the claims that are answered as you say.",
+            "Files of FHIR ClaimResponse resources, or the claims to decide with --by-plan, --grant or "
+            "--deny.",
         ),
     ] = None,
-    everything: Annotated[bool, option("--all", "All claims that wait for an answer.")] = False,
-    by_plan: Annotated[bool, option("--by-plan", "As the published plan says.")] = False,
+    everything: Annotated[bool, option("--all", "Adjudicate all claims that await a decision.")] = False,
+    by_plan: Annotated[bool, option("--by-plan", "Decide according to the published plan.")] = False,
     reviewed: Annotated[
-        bool, option("--reviewed", "You looked at it, and agree to what the plan leaves to you.")
+        bool,
+        option(
+            "--reviewed",
+            "Confirm that you have reviewed and approve the items that the plan refers for manual review.",
+        ),
     ] = False,
-    grant: Annotated[bool, option("--grant", "All that is asked.")] = False,
-    deny: Annotated[str | None, option("--deny REASON", "Nothing, and why.")] = None,
+    grant: Annotated[bool, option("--grant", "Approve the claim in full.")] = False,
+    deny: Annotated[str | None, option("--deny REASON", "Deny the claim for this reason.")] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Answer claims, requests for authorisations, and appeals: by documents, by the plan, or by a word.
+    """Adjudicate claims, prior authorisation requests and appeals from files, by the plan, or manually.
 
-    Each is answered or refused by itself.
+    Each claim is processed independently, so an error in one does not affect the others.
     """
     ways = [by_plan, grant, deny is not None]
     if sum(ways) > 1 or (reviewed and not by_plan) or bool(what) == everything:
         raise Refused(
-            "cli.bad_value", "name files, or claims (or --all) with one of --by-plan, --grant, --deny"
+            "cli.bad_value",
+            "give either response files, or claims (or --all) with one of --by-plan, --grant, --deny",
         )
     async with opened(session, chosen, book) as office:
         if not any(ways):
@@ -303,7 +321,7 @@ async def answer(
             return batches.answer(done, "answers")
         claims = await office.to_answer() if everything else [await office.claim(one) for one in what or ()]
         if not claims:
-            return Answer([], "No claim waits for an answer.")
+            return Answer([], "No claims await a decision.")
 
         async def act(claim: KnownClaim) -> Outcome:
             if by_plan:
@@ -346,24 +364,24 @@ async def pay(
     session: Session,
     chosen: Node,
     file: Annotated[
-        Path | None, argument("[FILE]", "Payments as your system writes them: FHIR PaymentReconciliation.")
+        Path | None, argument("[FILE]", "A file of FHIR PaymentReconciliation resources.")
     ] = None,
     everything: Annotated[
-        bool, option("--all", "All that was granted, less what comes back: a payment to each provider.")
+        bool, option("--all", "Pay all approved claims, less recoupments, in one payment to each provider.")
     ] = False,
     source: Annotated[
         str | None,
         option(
             "--from CURRENCY",
-            "Let the money move on the ledger in the same moment, from your account in this currency.",
+            "Transfer the money on the ledger in the same transaction, from your account in this currency.",
             parser=money.currency_code,
-            show_default="you pay outside",
+            show_default="you pay outside the ledger",
         ),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Pay providers, or tell what you paid: each payment with its claims, all of them or none."""
+    """Pay providers, or record payments made elsewhere. Each payment settles all of its claims or none."""
     if (file is None) != everything:
         raise Refused("cli.bad_value", "give a file, or --all")
     async with opened(session, chosen, book) as office:
@@ -385,7 +403,7 @@ async def pay(
         ]
         if not chosen_ones:
             left = f" in {source}" if source and due else ""
-            return Answer([], f"Nothing is to be paid{left}.")
+            return Answer([], f"No payments are due{left}.")
         done = await batches.each(
             chosen_ones, partial(_pay_due, office, source), lambda one: one[0].claim.provider.hex(), id
         )
@@ -404,7 +422,7 @@ def _paid(called: str, payments: list[KnownPayment], *, is_outside: bool) -> Out
     value = {"payments": [tables.payment_value(one, {}) for one in payments]}
     said = "; ".join(map(tables.paid, payments))
     if is_outside and any(one.text.remittance.total > 0 for one in payments):
-        said += ". Transfer the money, and name the payment: nothing moved on the ledger."
+        said += ". No money moved on the ledger: make the transfer and quote the payment id."
     return Outcome(called, said, value)
 
 
@@ -417,10 +435,10 @@ async def _pay_due(office: Office, source: str | None, due: list[Due]) -> Outcom
 
 
 async def _account(session: Session, code: str, provider: bytes) -> Account:
-    """Money on the ledger, as whichever application has it. Raises Refused as that one does."""
+    """Return the caller's ledger account through the `currency` and `payments` hooks, whose errors propagate."""
     found = await plugins.offered("currency")(session, code, provider)
     if found.digits != money.digits_of(code):
-        raise Refused("money.bad_currency", f"{code} has {found.digits} digits on the ledger")
+        raise Refused("money.bad_currency", f"{code} has {found.digits} decimal places on the ledger")
     transfer = plugins.offered("payments")
 
     async def move(part: Session, moved: Sequence[tuple[bytes, int, bytes]]) -> None:

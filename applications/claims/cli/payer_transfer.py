@@ -1,6 +1,7 @@
-"""`consilium claims ask-move`, `hand-over`, `take-over`, `authorised`: a patient changes payers.
+"""The `consilium claims` commands for payer-to-payer data exchange and for archiving claims.
 
-And `keep`, `check-copy`: what an institution keeps of a claim, longer than the ledger does.
+`ask-move`, `hand-over`, `take-over` and `authorised` apply when a patient changes payers. `keep` and `check-copy`
+preserve a claim for longer than the ledger does.
 """
 
 from __future__ import annotations
@@ -38,11 +39,13 @@ from consilium.ledger.api import RECEIPT_BYTES_MAX
 app = group()
 
 Out = Annotated[Path, variant(options.OutFile, "The file to write.")]
-File = Annotated[Path, argument("FILE", "The file that came.")]
-Coverage = Annotated[str, argument("COVERAGE", "The patient's coverage here, as its document calls it.")]
+File = Annotated[Path, argument("FILE", "The file that you received.")]
+Coverage = Annotated[
+    str, argument("COVERAGE", "The identifier of the patient's coverage with your institution.")
+]
 
 
-# --- a patient changes payers -----------------------------------------------------------------------------------------
+# --- payer-to-payer exchange ------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -55,15 +58,18 @@ Coverage = Annotated[str, argument("COVERAGE", "The patient's coverage here, as 
 async def ask_move(
     session: Session,
     card: Annotated[
-        bytes, argument("CARD", "The file with the card's whole code, or the code itself.", parser=whole_card)
+        bytes,
+        argument(
+            "CARD", "The private code from your member card, or a file that contains it.", parser=whole_card
+        ),
     ],
     to: Annotated[bytes, option("--to PAYER", "The new payer.", parser=identity_id)],
     until: options.Until,
     out: Out,
 ) -> Answer:
-    """Ask your old payer, as a patient, to tell the new one what it knows. Either of them takes the file.
+    """Ask your old insurer to send your claims history to your new one. Give the file to either of them.
 
-    It says neither who you are nor how you are insured: only the old payer reads that.
+    Only your old insurer can read who you are and what cover you have.
     """
     shown = await client.payer_of(session, Card(b"", card).look)
     asked = await payer_transfer.ask(session, Card(shown.payer, card), to, until)
@@ -78,18 +84,16 @@ async def ask_move(
 )
 @signed(by=anybody)
 async def hand_over(session: Session, chosen: Node, file: File, out: Out, book: BookOption = None) -> Answer:
-    """Write what you know, as the old payer, of a patient who asked for it: for the new payer alone to read.
+    """Export a patient's claims history at their request, encrypted for their new payer.
 
-    It goes five years back. Left out are payments, what the patient paid, and authorisations that were denied.
+    The history covers five years. It omits payments, the patient's cost sharing and denied authorisations.
     """
     async with opened(session, chosen, book) as office:
         history = await payer_transfer.hand_over(
             session, office.book, read_given(file, payer_transfer.ASKED_BYTES_MAX)
         )
     write_new(out, history, SECRET_MODE)
-    return Answer(
-        {"file": str(out), "bytes": len(history)}, f"{out}: send it to the payer whom the patient names"
-    )
+    return Answer({"file": str(out), "bytes": len(history)}, f"{out}: send it to the patient's new payer")
 
 
 @app.command("take-over", epilog=example("consilium claims take-over history.sealed 4711 --node demo/node-2"))
@@ -97,7 +101,7 @@ async def hand_over(session: Session, chosen: Node, file: File, out: Out, book: 
 async def take_over(
     session: Session, chosen: Node, file: File, coverage: Coverage, book: BookOption = None
 ) -> Answer:
-    """Take, as the new payer, what the old one knows of a patient whom you cover. Said twice, it is kept once."""
+    """Import a member's claims history from their previous payer. Repeating the import changes nothing."""
     async with opened(session, chosen, book) as office:
         cover = await _cover(office.book, coverage)
         moved = await payer_transfer.take(
@@ -105,7 +109,7 @@ async def take_over(
         )
     count = len(read_bundle(moved.bundle))
     value = {"from": moved.payer.hex(), "claims": count}
-    return Answer(value, f"{moved.payer.hex()} knows {count} claims and authorisations")
+    return Answer(value, f"Imported {count} claims and authorisations from {moved.payer.hex()}")
 
 
 @app.command(
@@ -121,11 +125,11 @@ async def authorised(
     chosen: Node,
     coverage: Coverage,
     out: Annotated[
-        Path | None, variant(options.OutFile, "Write all that the last payer told, as a FHIR Bundle.")
+        Path | None, variant(options.OutFile, "Export the latest imported history as a FHIR Bundle.")
     ] = None,
     book: BookOption = None,
 ) -> Answer:
-    """Show what a patient's earlier payers authorised, and what is left of it today."""
+    """Show the prior authorisations from a patient's previous payers that still have units left today."""
     async with opened(session, chosen, book) as office:
         histories = await office.book.moved((await _cover(office.book, coverage)).view.look)
     if out is not None and histories:
@@ -142,10 +146,10 @@ async def authorised(
         }
         for one in payer_transfer.running(histories, today)
     ]
-    return Answer(found, _table(found) if found else "Nothing that an earlier payer authorised is left.")
+    return Answer(found, _table(found) if found else "No authorisations from previous payers remain.")
 
 
-# --- what is kept -----------------------------------------------------------------------------------------------------
+# --- archiving --------------------------------------------------------------------------------------------------------
 
 
 @app.command("keep", epilog=example("consilium claims keep 2027-0815 --out 0815.claim --node demo/node-0"))
@@ -157,16 +161,16 @@ async def keep(
     out: Out,
     book: BookOption = None,
 ) -> Answer:
-    """Keep a claim that is over, with all that was written on it, and what proves it.
+    """Archive a closed claim with all of its documents and a proof.
 
-    Nodes let go of it 400 days after its last change. Beside FILE stands its receipt, FILE.receipt.
+    Nodes delete a claim 400 days after its last change. The proof is written to FILE.receipt.
     """
     receipt = free_path(f"{out}.receipt")
     async with opened(session, chosen, book) as office:
         found = await office.claim(claim)
         cover = await office.book.cover(found.look)
     if cover is None:
-        raise UNKNOWN_CARD(f"that of claim {found.id.hex()}")
+        raise UNKNOWN_CARD(f"the card for claim {found.id.hex()}")
     view = cover.view if cover.card is None else await client.view_of(session, cover.card, found.provider)
     copy, proof = await archive.keep(session, view, found.id), await archive.proof(session, found.id)
     known_now = archive.checked(copy, proof, session.genesis)
@@ -184,7 +188,7 @@ async def keep(
 @app.command("check-copy", epilog=example("consilium claims check-copy 0815.claim --node demo/node-1"))
 @unsigned
 async def check_copy(session: Session, file: File) -> Answer:
-    """Hold a claim that somebody kept against the receipt beside it: it says who was asked for what, and the answer."""
+    """Verify an archived claim against its FILE.receipt, and show the parties, services and decision."""
     copy = read_given(file, archive.COPY_BYTES_MAX)
     known = archive.checked(copy, read_given(Path(f"{file}.receipt"), RECEIPT_BYTES_MAX), session.genesis)
     bill = known.bill.bill
@@ -196,14 +200,14 @@ async def check_copy(session: Session, file: File) -> Answer:
         "services": [list(line.service) for line in bill.lines],
         "answer": None if known.reply is None else known.reply.reply.outcome,
     }
-    return Answer(value, f"The ledger had exactly this: {', '.join(bill.numbers)}, {known.state.state}.")
+    return Answer(value, f"The copy matches the ledger: {', '.join(bill.numbers)}, {known.state.state}.")
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 async def _cover(book: Book, text: str) -> KnownCover:
-    """The coverage that somebody means. Raises Refused `claims.unknown_card`."""
+    """Look up a coverage by its identifier. Raises Refused `claims.unknown_card`."""
     found = await book.covers((text, text.replace("/", "|"), f"Coverage|{text}"))
     if len(found) != 1:
         raise UNKNOWN_CARD(f"{text!r}: {len(found) or 'none'}")

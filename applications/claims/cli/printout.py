@@ -1,4 +1,4 @@
-"""A patient's card on paper: what is shown at counters, and the code that the patient keeps."""
+"""The printable member card, with the code for providers and the patient's private code."""
 
 from __future__ import annotations
 
@@ -33,19 +33,19 @@ _CARD: Final = """<section>
 <h1>{payer}</h1>
 <p>{name}</p>
 <p>{period}</p>
-<p>Show this at the counter:</p>
+<p>Show this code at reception or at the pharmacy:</p>
 <p><code>{shown}</code></p>
 </section>
 <section>
-<h1>For you alone</h1>
-<p>With this code you read all that is billed for you, and confirm what you were given. Show it to nobody.</p>
+<h1>Your private code</h1>
+<p>Use this code to see the claims for your care and to confirm treatment that you have had. Do not share it.</p>
 <p><code>{own}</code></p>
-<p>If you have another insurer too, it needs your number: {person}</p>
+<p>If you have a second insurer, give it this number: {person}</p>
 </section>"""
 
 
 class Covered(NamedTuple):
-    """A patient's card, and whose it is. `payer` is the payer's name for people."""
+    """A member card with its coverage and patient. `payer` is the payer's display name."""
 
     card: Card
     cover: Cover
@@ -54,17 +54,17 @@ class Covered(NamedTuple):
 
     @property
     def link(self) -> str:
-        """Of what is shown, for a QR code."""
+        """The provider-facing code as a URI for a QR code."""
         return LINK + self.card.shown.code
 
     @property
     def name(self) -> str:
-        """The patient's, where the coverage says it."""
+        """The patient's name, if the coverage gives it."""
         return patient_of(self.cover)
 
     @property
     def period(self) -> str:
-        """From when until when, in a sentence."""
+        """A sentence that states the coverage period."""
         cover = self.cover
         if cover.cancelled:
             return "It has ended."
@@ -74,7 +74,7 @@ class Covered(NamedTuple):
 
 
 def value(covered: Covered) -> Json:
-    """A card for programs."""
+    """Return the card as JSON fields."""
     card, cover = covered.card, covered.cover
     return {
         "shown": card.shown.code,
@@ -89,18 +89,18 @@ def value(covered: Covered) -> Json:
 
 
 def answer(covered: Covered) -> Answer:
-    """On a screen, and for programs."""
+    """Format the card as text with a QR code, and as JSON."""
     shown = Group(
-        Told(f"The card of {covered.name}. {covered.period}"),
+        Told(f"Member card for {covered.name}. {covered.period}"),
         qr.shown(covered.link),
-        Told(f"To be shown at counters: {covered.card.shown.code}"),
-        Told(f"For the patient alone: {covered.card.code}"),
+        Told(f"Code to show to providers: {covered.card.shown.code}"),
+        Told(f"Private code for the patient only: {covered.card.code}"),
     )
     return Answer(value(covered), shown)
 
 
 def write(path: Path, covered: Sequence[Covered]) -> None:
-    """As a page that a browser prints. Raises Refused `cli.unwritable`."""
+    """Write the cards to a printable HTML page. Raises Refused `cli.unwritable`."""
     cards = "\n".join(
         _CARD.format(
             picture=qr.inline(one.link),

@@ -1,4 +1,4 @@
-"""`consilium claims card`, `eligible`, `submit`, `confirm`, `void`, `appeal`: what clinics and pharmacies do."""
+"""The `consilium claims card`, `eligible`, `submit`, `confirm`, `void` and `appeal` commands for providers."""
 
 from __future__ import annotations
 
@@ -50,15 +50,15 @@ CardOption = Annotated[
     str | None,
     option(
         "--card CODE|FILE",
-        "What the patient shows: a code, a link, or a file with either.",
-        show_default="for a file those that were taken before, else you are asked",
+        "The patient's member card: a code, a link, or a file that contains either.",
+        show_default="a card registered earlier if you give a file, otherwise prompted for",
     ),
 ]
 SlipOption = Annotated[
     Path | None,
     option(
         "--slip FILE",
-        "The patient's word that the service was given: the claim rests on it, and needs no card.",
+        "The patient's signed confirmation of the service. It serves as evidence and replaces --card.",
     ),
 ]
 
@@ -81,20 +81,21 @@ async def card(
         str | None,
         argument(
             "[CODE|FILE]",
-            "What the patient shows: a code, a link, or a file with either.",
-            show_default="you are asked: scan it, or type it",
+            "The patient's member card: a code, a link, or a file that contains either.",
+            show_default="prompted for: scan or type it",
         ),
     ] = None,
     called: Annotated[
         list[str] | None,
         option(
-            "--called NAME", "What your own system calls this coverage in its claims; may be given again."
+            "--called NAME",
+            "The identifier that your own system's claims use for this coverage. Can be repeated.",
         ),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Take a patient's card, once: who covers them, and from when until when. Claims can follow."""
+    """Register a patient's member card, and show their payer and coverage period. Do this once before billing."""
     look = context.shown_card(context.asked_card(code))
     async with opened(session, chosen, book) as office:
         known = await _take(office, look, _names(called or ()))
@@ -127,11 +128,11 @@ async def _take(office: Office, look: bytes, called: Names = ()) -> KnownCover:
 
 
 def _names(called: Sequence[str]) -> Names:
-    """What a system calls a coverage: `Coverage/4711`, `system|number`, or the id alone."""
+    """Normalise coverage identifiers that are given as `Coverage/4711`, `system|number` or a bare id."""
     return tuple(one if "|" in one else f"Coverage|{one.removeprefix('Coverage/')}" for one in called)
 
 
-# --- before a treatment ---------------------------------------------------------------------------------------------
+# --- eligibility ------------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -149,33 +150,36 @@ async def eligible(
         Path | None,
         argument(
             "[FILE]",
-            "A question as your system writes it: FHIR CoverageEligibilityRequest.",
-            show_default="what the options say",
+            "A file with one FHIR CoverageEligibilityRequest.",
+            show_default="built from the options",
         ),
     ] = None,
     card: CardOption = None,
     service: Annotated[
-        list[str] | None, option("--service CODE", "What would it cost? May be given again.")
+        list[str] | None, option("--service CODE", "Estimate the benefit for this service. Can be repeated.")
     ] = None,
     day: Annotated[
-        date | None, option("--day DAY", "On which day.", parser=parsers.day, show_default="today")
+        date | None, option("--day DAY", "The date of service.", parser=parsers.day, show_default="today")
     ] = None,
     out: Annotated[
         Path | None,
-        variant(options.OutFile, "Write the answer for your system: FHIR CoverageEligibilityResponse."),
+        variant(options.OutFile, "Write the result as a FHIR CoverageEligibilityResponse."),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Say whether a patient is covered on a day, and what the payer would pay. Nobody else is asked.
+    """Check a patient's eligibility on a date and estimate the benefits, without contacting the payer.
 
-    What the patient paid elsewhere this year only the payer knows.
+    The estimate cannot include what the patient has paid to other providers this year.
     """
     async with opened(session, chosen, book) as office:
         if file is not None:
             questions = eligibility.read_questions(read_given(file, TRANSFER_BYTES_MAX))
             if len(questions) != 1:
-                raise Refused("cli.bad_value", f"{file}: {len(questions) or 'no'} questions stand in it")
+                raise Refused(
+                    "cli.bad_value",
+                    f"{file}: expected one eligibility request but found {len(questions) or 'none'}",
+                )
             question = questions[0]
             known = await _named(office, question.asked)
         else:
@@ -190,7 +194,7 @@ async def eligible(
         before = () if known is None else await used_on(session, office.book, known.view.look)
         here = datetime.fromtimestamp(session.clock_ms / 1000, UTC).astimezone().tzinfo
         if here is None:
-            raise Refused("cli.bad_value", "this computer does not know its time zone")
+            raise Refused("cli.bad_value", "cannot determine this computer's time zone")
         found = eligibility.judge(question, cover, plan, before, time_ms=session.clock_ms, zone=here)
     if out is not None:
         write_new(out, eligibility.write_answer(question, found))
@@ -198,7 +202,7 @@ async def eligible(
 
 
 async def _named(office: Office, bill: Bill) -> KnownCover | None:
-    """The coverage that a document names, in its newest version."""
+    """Return the latest version of the coverage that a document refers to, or None if it is unknown."""
     about = await office.book.about(bill, office.session.identity)
     if not about.covers:
         return None
@@ -213,7 +217,7 @@ async def _shown(office: Office, card: str | None) -> KnownCover:
 
 
 class Asked(NamedTuple):
-    """What somebody typed in place of a document."""
+    """The command-line options that describe a claim when no file is given."""
 
     service: str | None
     units: Decimal
@@ -226,28 +230,34 @@ class Asked(NamedTuple):
 
 def _asked(
     service: Annotated[
-        str | None, option("--service CODE", "What was done: SYSTEM|CODE, or a code of the plan.")
+        str | None, option("--service CODE", "The service: SYSTEM|CODE, or a code from the plan.")
     ] = None,
     units: Annotated[
-        Decimal, option("--units N", "So many of it.", parser=parsers.units, show_default="1")
+        Decimal, option("--units N", "The quantity of the service.", parser=parsers.units, show_default="1")
     ] = Decimal(1),
     day: Annotated[
-        date | None, option("--day DAY", "When it was done.", parser=parsers.day, show_default="today")
+        date | None, option("--day DAY", "The date of service.", parser=parsers.day, show_default="today")
     ] = None,
     asked: Annotated[
         str | None,
-        option("--sum AMOUNT", "What you ask for all of it: '120 USD'.", show_default="the plan's price"),
+        option("--sum AMOUNT", "The total charge, such as '120 USD'.", show_default="the plan's price"),
     ] = None,
     ask_first: Annotated[
-        bool, option("--ask", "It is still to come: ask whether the payer agrees, which takes up to a week.")
+        bool,
+        option(
+            "--ask", "Request prior authorisation for a planned service. The payer has seven days to decide."
+        ),
     ] = False,
-    urgent: Annotated[bool, option("--urgent", "As --ask, within 72 hours.")] = False,
+    urgent: Annotated[
+        bool, option("--urgent", "Request expedited prior authorisation. The payer has 72 hours to decide.")
+    ] = False,
     number: Annotated[
         str | None,
-        option("--number TEXT", "Your number for the claim.", show_default="one that follows from the rest"),
+        option("--number TEXT", "Your number for the claim.", show_default="derived from the other options"),
     ] = None,
     authorisation: Annotated[
-        str | None, option("--authorisation NUMBER", "Under which the payer has agreed to it.")
+        str | None,
+        option("--authorisation NUMBER", "The number of the prior authorisation for this service."),
     ] = None,
 ) -> Asked:
     use: Use = "urgent" if urgent else "standard" if ask_first else "claim"
@@ -271,9 +281,9 @@ async def submit(
         Path | str | None,
         argument(
             "[FILE|CLAIM]",
-            "Claims as your system writes them: FHIR Claim. Or an answered one, for the patient's next payer.",
+            "A file of FHIR Claim resources, or an adjudicated claim to send on to the patient's next payer.",
             parser=context.file_or_name,
-            show_default="what the options say",
+            show_default="built from the options",
         ),
     ] = None,
     card: CardOption = None,
@@ -281,7 +291,7 @@ async def submit(
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Send claims, or ask for an authorisation. Each counts or is refused by itself; sent again it counts once."""
+    """Submit claims or prior authorisation requests. Each is processed independently, and resubmitting is safe."""
     handed = None if slip is None else confirmations.read(read_given(slip, SLIP_BYTES_MAX))
     look = context.shown_card(card) if card is not None else None if handed is None else handed.look
     async with opened(session, chosen, book) as office:
@@ -289,7 +299,8 @@ async def submit(
             parts = Parts(read_given(what, TRANSFER_BYTES_MAX), bill_of, "Claim")
             if (look is not None or handed is not None) and len(parts.all) > 1:
                 raise Refused(
-                    "cli.bad_value", f"{what} has {len(parts.all)} claims: --card and --slip are for one"
+                    "cli.bad_value",
+                    f"{what} has {len(parts.all)} claims, but --card and --slip apply to only one",
                 )
 
             async def act(bill: Bill) -> Outcome:
@@ -309,7 +320,10 @@ async def submit(
 
 
 async def _typed(office: Office, known: KnownCover, options: Asked) -> Bill:
-    """A claim of one service. Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`."""
+    """Build a claim for one service from the options.
+
+    Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`.
+    """
     if options.service is None:
         raise Refused("cli.bad_value", "give a file, or at least --service")
     day = options.day or office.today
@@ -326,11 +340,11 @@ async def _typed(office: Office, known: KnownCover, options: Asked) -> Bill:
 
 
 async def _send(office: Office, bill: Bill, handed: Handed | None) -> Outcome:
-    """One claim. What is marked as cancelled takes back the claim that was sent."""
+    """Submit one claim. A claim that is marked as cancelled voids the claim that was submitted earlier."""
     if bill.cancelled:
         about = await office.book.about(bill, office.session.identity)
         if not about.before:
-            raise UNKNOWN_CARD("it is cancelled, and was never sent")
+            raise UNKNOWN_CARD("the claim is marked as cancelled but was never submitted")
         known = about.before[0]
         await _take_back(office, known)
     else:
@@ -342,7 +356,7 @@ async def _send(office: Office, bill: Bill, handed: Handed | None) -> Outcome:
 
 
 async def _take_back(office: Office, known: KnownClaim) -> None:
-    """Void a claim. Typed twice it is done once."""
+    """Void a claim unless it is already voided."""
     (state,) = await office.session.states(CLAIMS, [known.id])
     if state is None or state.state != "voided":
         await office.billing.void(known)
@@ -352,27 +366,31 @@ async def _take_back(office: Office, known: KnownClaim) -> None:
 @signed(by=anybody)
 async def confirm(
     session: Session,
-    slip: Annotated[Path, argument("SLIP", "The file with the patient's word.")],
+    slip: Annotated[Path, argument("SLIP", "The patient's signed confirmation file.")],
 ) -> Answer:
-    """Hand in a patient's slip by itself, before its thirty days are over. The claim can follow: `submit --slip`."""
+    """Record a patient's service confirmation before it expires after 30 days. Bill later with `submit --slip`."""
     handed = confirmations.read(read_given(slip, SLIP_BYTES_MAX))
     evidence = client.evidence_of(handed.act, session.identity)
     if await client.is_confirmed(session, evidence):
         return Answer(
-            {"evidence": evidence.subject.hex()}, "It was handed in before, and a claim can rest on it."
+            {"evidence": evidence.subject.hex()},
+            "The confirmation is already recorded and can support a claim.",
         )
     done = await client.confirm(session, handed.act)
-    return Answer({"evidence": evidence.subject.hex(), **committed(done)}, "One claim can rest on it now.")
+    return Answer(
+        {"evidence": evidence.subject.hex(), **committed(done)},
+        "The confirmation is recorded and can support one claim.",
+    )
 
 
 @app.command("void", epilog=example("consilium claims void 4711 --node demo/node-0"))
 @signed(by=anybody)
 async def void(session: Session, chosen: Node, claim: ClaimArgument, *, book: BookOption = None) -> Answer:
-    """Take back a claim that should not have been sent. What was paid for it goes back."""
+    """Void a claim that was submitted in error. Any payment for it is owed back to the payer."""
     async with opened(session, chosen, book) as office:
         known = await office.claim(claim)
         await _take_back(office, known)
-    return Answer({"claim": known.id.hex()}, f"{tables.called(known)} is taken back")
+    return Answer({"claim": known.id.hex()}, f"{tables.called(known)} is voided")
 
 
 @app.command(
@@ -384,12 +402,12 @@ async def appeal(
     session: Session,
     chosen: Node,
     claim: ClaimArgument,
-    reason: Annotated[str, option("--reason TEXT", "Why: the payer reads it.")],
+    reason: Annotated[str, option("--reason TEXT", "The grounds for the appeal, which the payer reads.")],
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Disagree with an answer. The payer looks at it again, and has as long as for a new claim."""
+    """Appeal against a payer's decision. The payer has the same deadline as for a new claim."""
     async with opened(session, chosen, book) as office:
         known = await office.claim(claim)
         await office.billing.appeal(known, reason)
-    return Answer({"claim": known.id.hex()}, f"{tables.called(known)}: the payer looks at it again")
+    return Answer({"claim": known.id.hex()}, f"{tables.called(known)}: the appeal is with the payer !|")

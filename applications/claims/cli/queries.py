@@ -1,4 +1,4 @@
-"""`consilium claims list`, `show`, `remittance`, `clear`: what both sides look at."""
+"""The `consilium claims list`, `show`, `remittance` and `clear` commands, for both payers and providers."""
 
 from __future__ import annotations
 
@@ -23,9 +23,7 @@ app = group()
 
 FhirOption = Annotated[
     Path | None,
-    option(
-        "--fhir FILE", "Write what the other side sent for your own system, as FHIR R4.", parser=free_path
-    ),
+    option("--fhir FILE", "Export the other party's document as FHIR R4.", parser=free_path),
 ]
 
 
@@ -41,21 +39,21 @@ FhirOption = Annotated[
 async def list_(
     session: Session,
     chosen: Node,
-    everything: Annotated[
-        bool, option("--all", "Also those with which nobody has anything left to do.")
+    everything: Annotated[bool, option("--all", "Include closed claims.")] = False,
+    overdue: Annotated[
+        bool, option("--overdue", "List only claims for which the payer has missed the deadline.")
     ] = False,
-    overdue: Annotated[bool, option("--overdue", "Those whose payer is late.")] = False,
     folder: Annotated[
         Path | None,
         option(
             "--fhir DIR",
-            "Write what the other side sent for your own system, as FHIR R4: a file each, none of them twice.",
+            "Export the other parties' documents as FHIR R4, one file each. Existing files are skipped.",
         ),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """List claims: what came in, what waits for an answer or a payment, what was denied."""
+    """List claims that are new, await a decision or payment, or were denied."""
     async with opened(session, chosen, book) as office:
         found = await office.claims(everything=everything)
         if folder is not None:
@@ -68,7 +66,7 @@ async def list_(
 
 
 def _write(folder: Path, found: Sequence[Seen], payments: Sequence[KnownPayment], who: bytes) -> None:
-    """What the other side sent, each in a file of its own; a newer answer in another."""
+    """Write each document from the other party to its own file. A revised response gets a new file."""
     private_folder(folder)
     documents = {f"payment-{one.id.hex()}": write_remittance(one.text.remittance) for one in payments}
     for claim, state in found:
@@ -84,7 +82,7 @@ def _write(folder: Path, found: Sequence[Seen], payments: Sequence[KnownPayment]
 
 
 def _theirs(claim: KnownClaim, who: bytes) -> bytes:
-    """What the other side sent: to the payer the claim, to the provider the answer, or nothing yet."""
+    """Return the other party's document: the claim for a payer, or the response (empty if pending) for a provider."""
     if claim.provider != who:
         return claim.text.bill.document
     return b"" if claim.reply is None else write_reply(claim.text.bill, claim.reply.reply)
@@ -101,7 +99,7 @@ def _theirs(claim: KnownClaim, who: bytes) -> bytes:
 async def show(
     session: Session, chosen: Node, claim: ClaimArgument, fhir: FhirOption = None, *, book: BookOption = None
 ) -> Answer:
-    """Show a claim line by line: what was billed, what the payer says and why, what is left to the patient."""
+    """Show each line of a claim: the charge, the payer's decision and reasons, and the patient's share."""
     async with opened(session, chosen, book) as office:
         known = await office.claim(claim)
         (seen,) = await office.seen([known.id])
@@ -125,17 +123,15 @@ async def remittance(
     chosen: Node,
     payment: Annotated[
         str | None,
-        argument(
-            "[PAYMENT]", "What its id on the ledger begins with, or its number.", show_default="list all"
-        ),
+        argument("[PAYMENT]", "The payment's number, or a prefix of its ledger id.", show_default="list all"),
     ] = None,
     fhir: FhirOption = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Show for which claims a payment was, as its payer or provider."""
+    """Show the remittance advice for a payment: which claims it settles, and for how much."""
     if payment is None and fhir is not None:
-        raise typer.BadParameter("--fhir is of one payment: name it")
+        raise typer.BadParameter("--fhir exports one payment: give its number or id")
     async with opened(session, chosen, book) as office:
         if payment is None:
             return tables.payments(await office.book.payments())
@@ -147,7 +143,7 @@ async def remittance(
 
 
 async def _payment(office: Office, typed: str) -> KnownPayment:
-    """The payment that somebody means. Raises Refused `claims.unknown_payment`."""
+    """Look up a payment by number or id prefix. Raises Refused `claims.unknown_payment`."""
     digits = typed.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
     found = [
         one
@@ -163,9 +159,9 @@ async def _payment(office: Office, typed: str) -> KnownPayment:
 @app.command("clear", epilog=example("consilium claims clear --node demo/node-0"))
 @signed(by=anybody)
 async def clear(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
-    """Remove from the ledger what is over for 400 days, of claims and payments in the institution's book.
+    """Remove your institution's claims and payments from the ledger if they have been closed for 400 days.
 
-    The book still has them. Keep first what you need a proof of (`keep`).
+    They stay in the local database. If you need a proof of a claim, archive it first with `keep`.
     """
     async with opened(session, chosen, book) as office:
         time_ms = await session.tip_ms()

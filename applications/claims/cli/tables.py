@@ -1,4 +1,4 @@
-"""Claims, coverages and payments as clerks read them, and as programs do. What patients read stands in `words`."""
+"""Text and JSON output of claims, coverages and payments for billing staff. Patients' texts are in `explanations`."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ Json = dict[str, Any]
 
 
 class Seen(NamedTuple):
-    """A claim, and how far it is on the ledger: None where only a receipt is left."""
+    """A claim with its ledger state. The state is None if the claim has been cleared from the ledger."""
 
     claim: KnownClaim
     state: Claim | None
 
     @property
     def waits(self) -> bool:
-        """Whether its payer has something to answer: the claim, or an appeal."""
+        """Whether the claim or an appeal awaits the payer's decision."""
         state = self.state
         return state is not None and (state.appealed is not None or state.state in ("open", "pended"))
 
     @property
     def is_used_up(self) -> bool:
-        """Whether it is an authorisation of which nothing is left."""
+        """Whether this is an approved prior authorisation with no units left."""
         state = self.state
         return (
             state is not None
@@ -49,14 +49,14 @@ class Seen(NamedTuple):
         )
 
     def is_overdue(self, time_ms: int) -> bool:
-        """Whether the payer's time is over, and it has not answered."""
+        """Return whether the payer has missed its deadline for a decision."""
         return (
             self.waits and self.state is not None and time_ms >= (self.state.appealed or self.state.answer_by)
         )
 
 
 def value(seen: Seen, time_ms: int) -> Json:
-    """A claim for programs. Sums have all digits of their currency."""
+    """Return a claim as JSON fields. Amounts have all of their currency's decimal places."""
     claim, state = seen
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
     sums = {
@@ -85,7 +85,7 @@ def value(seen: Seen, time_ms: int) -> Json:
 
 
 def listed(found: Sequence[Seen], who: bytes, time_ms: int, unread: Mapping[bytes, Refused]) -> Answer:
-    """Claims of an institution, those first whose time is over; and what could not be read."""
+    """Format an institution's claims, overdue ones first, followed by any that could not be read."""
     ordered = sorted(found, key=lambda one: not one.is_overdue(time_ms))
     rows = [
         (
@@ -102,7 +102,7 @@ def listed(found: Sequence[Seen], who: bytes, time_ms: int, unread: Mapping[byte
     shown: list[RenderableType] = [_table(title, rows) if rows else Told("No claims.")]
     if unread:
         why = [(one.hex(), f"{refusal.code}: {refusal.words}") for one, refusal in unread.items()]
-        shown.append(table("Not readable until now, and tried again each time", ("what", "why"), why))
+        shown.append(table("Could not be read (retried on each run)", ("what", "why"), why))
     others = [
         {"id": one.hex(), "code": refusal.code, "detail": refusal.detail} for one, refusal in unread.items()
     ]
@@ -110,11 +110,11 @@ def listed(found: Sequence[Seen], who: bytes, time_ms: int, unread: Mapping[byte
 
 
 def _table(title: str, rows: Sequence[tuple[str, ...]]) -> RenderableType:
-    return table(title, ("claim", "patient", "with", "how far it is", "id"), rows)
+    return table(title, ("claim", "patient", "with", "status", "id"), rows)
 
 
 def summary(seen: Seen, time_ms: int) -> str:
-    """What it is about, and how far it is, in one line."""
+    """Summarise a claim's services and status in one line."""
     claim, state = seen
     if state is None:
         return "over"
@@ -123,14 +123,14 @@ def summary(seen: Seen, time_ms: int) -> str:
     )
     if state.use != "claim" and state.state == "granted":
         return f"{said}, {' and '.join(map(str, units_left(state))) or 'nothing'} left"
-    return f"{said}; what was paid for it goes back" if state.owed else said
+    return f"{said}; its payment is owed back to the payer" if state.owed else said
 
 
 # --- one claim ------------------------------------------------------------------------------------------------------
 
 
 def shown(seen: Seen, time_ms: int, appeal: str | None, by_plan: Reply | None) -> Answer:
-    """All of a claim; to its payer, while it waits, also what the plan says to it."""
+    """Format a claim in full. A payer also sees the plan's adjudication of an undecided claim."""
     claim = seen.claim
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
     answers = {one.number: one for one in reply.lines} if reply else {}
@@ -144,7 +144,9 @@ def shown(seen: Seen, time_ms: int, appeal: str | None, by_plan: Reply | None) -
     }
     provider, payer = claim.provider.hex(), claim.payer.hex()
     title = (
-        f"{provider} bills {payer}" if bill.use == "claim" else f"{provider} asks {payer} to agree beforehand"
+        f"{provider} bills {payer}"
+        if bill.use == "claim"
+        else f"{provider} requests prior authorisation from {payer}"
     )
     rows = [
         (
@@ -166,20 +168,23 @@ def shown(seen: Seen, time_ms: int, appeal: str | None, by_plan: Reply | None) -
 def _notes(found: Json, seen: Seen) -> Iterator[str]:
     yield from found["reasons"]
     if found["authorisation"]:
-        yield f"The authorisation has the number {found['authorisation']}."
+        yield f"The authorisation number is {found['authorisation']}."
     if found["appeal"]:
-        yield f"The provider disagrees: {one_line(found['appeal'])}"
+        yield f"The provider appeals: {one_line(found['appeal'])}"
     if found["by_plan"]:
-        yield f"By the plan it is {found['by_plan']}: `consilium claims answer {called(seen.claim)} --by-plan`."
+        yield (
+            f"Under the plan it is {found['by_plan']}: `consilium claims answer {called(seen.claim)} "
+            "--by-plan`."
+        )
     if found["fault"]:
-        yield f"The answer contradicts itself or the claim. {found['fault']}"
+        yield f"The response is inconsistent with itself or with the claim. {found['fault']}"
     if found["owed"]:
-        yield "The payer gets back what it paid for it."
+        yield "The payment for this claim is owed back to the payer."
     yield f"Its id on the ledger is {found['claim']}."
 
 
 def _by_plan(reply: Reply) -> str:
-    """What the plan says, in a few words."""
+    """Summarise the plan's adjudication: outcome, amount and reasons."""
     why = " ".join(dict.fromkeys(explanations.explained(one) for line in reply.lines for one in line.reasons))
     pays = (
         ""
@@ -209,7 +214,7 @@ def _line(bill: Bill, line: Line, answer: Decided | None) -> Json:
 
 
 def _fault(claim: KnownClaim) -> str:
-    """What is wrong with an answer that somebody else wrote; nothing where it agrees."""
+    """Describe any inconsistency in the payer's response, or return an empty string."""
     if claim.reply is None or claim.reply.reply.outcome in ("failed", "pended"):
         return ""
     try:
@@ -219,11 +224,11 @@ def _fault(claim: KnownClaim) -> str:
     return ""
 
 
-# --- before a treatment -----------------------------------------------------------------------------------------------
+# --- eligibility ------------------------------------------------------------------------------------------------------
 
 
 def eligible(found: Eligibility) -> Answer:
-    """Whether a patient is covered, and what services would cost."""
+    """Format an eligibility result with the estimated benefit for each service."""
     values = {
         "in_force": found.in_force,
         "day": None if found.day is None else found.day.isoformat(),
@@ -250,7 +255,7 @@ def _offer(one: Offer, currency: str) -> Json:
 
 def _offered(one: Offer, found: Eligibility) -> tuple[str, ...]:
     said = _offer(one, found.currency)
-    note = ["The payer has to agree beforehand."] if one.authorisation else []
+    note = ["Prior authorisation is required."] if one.authorisation else []
     pays = said["pays"] or "depends on the price"
     return said["service"], pays, said["patient_pays"] or "", " ".join([*note, *said["reasons"]])
 
@@ -259,7 +264,7 @@ def _offered(one: Offer, found: Eligibility) -> tuple[str, ...]:
 
 
 def payment_value(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Json:
-    """A payment for programs."""
+    """Return a payment as JSON fields."""
     remittance = paid.text.remittance
     parts = [
         {
@@ -281,7 +286,7 @@ def payment_value(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Jso
 
 
 def payment(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Answer:
-    """A payment, and for what it is."""
+    """Format a payment with the claims that it settles."""
     found = payment_value(paid, claims)
     rows = [(one["number"] or one["claim"] or "", one["amount"]) for one in found["parts"]]
     title = f"{found['payer']} paid {found['provider']} {_sum(paid)} for"
@@ -291,16 +296,19 @@ def payment(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Answer:
 
 
 def paid(payment: KnownPayment) -> str:
-    """A payment in one line."""
+    """Summarise a payment in one line."""
     remittance, provider = payment.text.remittance, payment.provider.hex()
     what = f"for {plural(len(remittance.parts), 'claim')}: payment {payment.id.hex()}"
     if remittance.total < 0:
-        return f"{provider} owes you {in_words(-remittance.total, remittance.currency)} {what}. Ask for it"
+        return (
+            f"{provider} owes you {in_words(-remittance.total, remittance.currency)} {what}. Request the "
+            "refund"
+        )
     return f"{_sum(payment)} to {provider} {what}"
 
 
 def payments(found: Sequence[KnownPayment]) -> Answer:
-    """All that were made, the newest last."""
+    """Format a list of payments, oldest first."""
     rows = [
         (
             str(one.text.remittance.day or ""),
@@ -322,33 +330,33 @@ def _sum(paid: KnownPayment) -> str:
 
 
 def _padded(paid: KnownPayment) -> list[bytes | None]:
-    """The claim of each part, as far as it is known here."""
+    """Return the claim id for each line of a remittance, with None for unknown claims."""
     missing = len(paid.text.remittance.parts) - len(paid.claims)
     return [*paid.claims, *[None] * missing] if missing >= 0 else [*paid.claims[:missing]]
 
 
 def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> RenderableType:
-    """Others wrote much of what is in the cells."""
+    """Build a table, sanitising the title and cells because other institutions wrote much of their text."""
     called = naming.current().readable(one_line(title))
     return output.table(called, columns, [[one_line(str(cell)) for cell in row] for row in rows])
 
 
 class Told:
-    """A sentence beside a table: plain text, with names for the ids in it, and no word broken at a line's end."""
+    """A plain-text sentence to print with a table. It shows names in place of ids and wraps at word boundaries."""
 
     def __init__(self, text: str) -> None:
         self._text = naming.current().readable(one_line(text))
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        """Lay it out in this width."""
+        """Wrap the text to the console's width."""
         yield Text(folded(self._text, options.max_width))
 
 
-# --- words ----------------------------------------------------------------------------------------------------------
+# --- formatting -------------------------------------------------------------------------------------------------------
 
 
 def day_of_ms(time_ms: int) -> str:
-    """A day in UTC."""
+    """Return the UTC date of a timestamp in ISO 8601 format."""
     return datetime.fromtimestamp(time_ms / 1000, UTC).date().isoformat()
 
 

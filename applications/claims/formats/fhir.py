@@ -1,13 +1,12 @@
-"""Coverages, claims, answers and payments of FHIR R4, as providers' and payers' systems write them.
+"""Read coverages, claims, responses and payments from FHIR R4 files.
 
-    (bill,) = read_bills(raw)       # Claim: for money, or for an authorisation
-    require_bill(bill)              # `sums.py`
+    (bill,) = read_bills(raw)       # Claim: for payment or prior authorisation
+    require_bill(bill)              # `totals.py`
 
-Each function finds all that it is about in a file, whatever holds it, and returns nothing where there is none. What
-cannot be used is refused by the name of the member; whether sums agree is not looked at here. Drafts are refused:
-nobody has sent them.
+Each function returns all resources of its type, whatever container holds them, or an empty list. Errors name the
+invalid element. Drafts are rejected because they have not been submitted. Totals are not checked here.
 
-All raise Refused `claims.bad_document`, `claims.bad_member`, `claims.other_currency`, `claims.too_long`,
+All functions raise Refused `claims.bad_document`, `claims.bad_member`, `claims.other_currency`, `claims.too_long`,
 `claims.too_many_lines`, `money.*`, `bundle.*`.
 """
 
@@ -22,22 +21,22 @@ from consilium.applications.claims.model.documents import Bill, Cover, Remittanc
 
 
 def read_covers(raw: bytes) -> list[Cover]:
-    """Each Coverage."""
+    """Parse every Coverage in a file."""
     return [cover_of(one) for one in Source(raw).resources("Coverage")]
 
 
 def read_bills(raw: bytes) -> list[Bill]:
-    """Each Claim; predeterminations count as authorisations."""
+    """Parse every Claim in a file. A predetermination is treated as a prior authorisation request."""
     return [bill_of(one) for one in Source(raw).resources("Claim")]
 
 
 def read_replies(raw: bytes) -> list[Reply]:
-    """Each ClaimResponse and ExplanationOfBenefit."""
+    """Parse every ClaimResponse and ExplanationOfBenefit in a file."""
     return [reply_of(one) for one in Source(raw).resources("ClaimResponse", "ExplanationOfBenefit")]
 
 
 def read_remittances(raw: bytes) -> list[Remittance]:
-    """Each PaymentReconciliation, with what a PaymentNotice adds; and each notice whose payment is not there."""
+    """Parse every PaymentReconciliation, merged with its PaymentNotices, and every notice that has no reconciliation."""
     source = Source(raw)
     payments = source.resources("PaymentReconciliation")
     notices: dict[int, list[Resource]] = {id(one.found): [] for one in payments}

@@ -1,4 +1,4 @@
-"""Values of FHIR R4 as this application writes them: references, sums, reasons, and what an answer says of a line."""
+"""Builders for the FHIR R4 values in claim responses: references, amounts, reasons and adjudications."""
 
 from __future__ import annotations
 
@@ -21,50 +21,50 @@ SUMS: Final = {
     "paid": (f"{HL7}adjudication", "benefit"),
     "patient_pays": (f"{CARIN}CodeSystem/C4BBAdjudication", "memberliability"),
 }
-"""What the sums of an answer are called."""
+"""The adjudication category (system and code) for each amount in a response."""
 UNITS: Final = (f"{CARIN}CodeSystem/C4BBAdjudicationDiscriminator", "allowedunits")
 
 OUTCOMES: Final = {"failed": "error", "pended": "queued"}
-"""In the words of FHIR, for which all others are complete."""
+"""The FHIR `outcome` codes for failed and pended claims. Every other outcome is `complete`."""
 
 
 def service(names: Names, called: str) -> Json:
-    """A service that goes by several codes, as a CodeableConcept."""
+    """Build a CodeableConcept for a service from its codes and display name."""
     return concept(names, called) or {"text": "not stated"}
 
 
 def reason(name: str) -> Json:
-    """A reason, with its sentence where it is one of ours."""
+    """Build a CodeableConcept for a reason, with explanatory text if it is one of this application's codes."""
     known = REASONS.get(name)
     return concept([name], "" if known is None else known.says)
 
 
 def amount(units: int | None, currency: str) -> Json | None:
-    """A sum as Money; None where there is none, or nobody said a currency."""
+    """Build a Money value, or return None if the amount or the currency is missing."""
     if units is None or not currency:
         return None
     return {"value": Decimal(money.written(units, money.digits_of(currency))), "currency": currency}
 
 
 def reference(names: Names) -> Json:
-    """A Reference to what has these names: by its address or its type and id, and by a number."""
+    """Build a Reference from a resource's names: its URL or type and id, and one identifier."""
     return builders.reference(names) or {"display": "not stated"}
 
 
 def moment(member: str, day: date | None) -> Json:
-    """A day that a resource must say; where nobody knows it, that."""
+    """Build a required date element, using the data-absent-reason extension if the date is unknown."""
     if day is not None:
         return {member: day.isoformat()}
     return {f"_{member}": {"extension": [{"url": ABSENT, "valueCode": "unknown"}]}}
 
 
 def period(first: date | None, last: date | None) -> Json:
-    """A Period; nothing where neither day is known."""
+    """Build a Period. Unknown dates are None."""
     return {"start": first and first.isoformat(), "end": last and last.isoformat()}
 
 
 def adjudications(answer: Decided, currency: str) -> list[Json]:
-    """What an answer says of a line. FHIR wants something to be said."""
+    """Build the adjudications of one line. FHIR requires at least one."""
     found = _sums({name: getattr(answer, name) for name in SUMS}, currency)
     if answer.units is not None:
         found.append({"category": coded(*UNITS), "value": answer.units})
@@ -73,7 +73,7 @@ def adjudications(answer: Decided, currency: str) -> list[Json]:
 
 
 def verdict(reasons: Names, *, denied: bool) -> Iterator[Json]:
-    """That something was denied, and reasons for that or for paying less."""
+    """Yield the adjudications that state a denial, and the reasons for a denial or a reduction."""
     category = coded(SYSTEM, "denied" if denied else "reason")
     for one in reasons:
         yield {"category": category, "reason": reason(one)}
@@ -82,7 +82,7 @@ def verdict(reasons: Names, *, denied: bool) -> Iterator[Json]:
 
 
 def totals(reply: Reply) -> list[Json]:
-    """The sums of an answer; what the patient pays, where every line says it."""
+    """Build a response's totals. The patient's share is included only if every line states it."""
     known = [one.patient_pays for one in reply.lines]
     sums: dict[str, int | None] = {name: getattr(reply, name) for name in ("submitted", "allowed", "paid")}
     sums["patient_pays"] = sum(one or 0 for one in known) if known and None not in known else None
@@ -90,18 +90,18 @@ def totals(reply: Reply) -> list[Json]:
 
 
 def _sums(units: Mapping[str, int | None], currency: str) -> list[Json]:
-    """Sums under what they are called."""
+    """Build category and amount pairs, omitting missing amounts."""
     said = [(name, amount(one, currency)) for name, one in units.items()]
     return [{"category": coded(*SUMS[name]), "amount": one} for name, one in said if one is not None]
 
 
 def overall(reply: Reply) -> Iterator[Json]:
-    """Reasons that are about no single line."""
+    """Yield the adjudications for reasons that apply to the whole claim."""
     yield from verdict(reply.reasons, denied=reply.outcome == "denied" and not reply.lines)
 
 
 def added(reply: Reply) -> list[Json]:
-    """What the payer adds to the lines of a claim."""
+    """Build the `addItem` entries for lines that the payer added."""
     return [
         {
             "productOrService": {"text": "added by the payer"},
@@ -113,7 +113,7 @@ def added(reply: Reply) -> list[Json]:
 
 
 def payment(reply: Reply) -> Json:
-    """What is transferred; nothing where the answer does not say it."""
+    """Build the `payment` element, which is empty if the response states no payment."""
     if reply.payment is None:
         return {}
     return {

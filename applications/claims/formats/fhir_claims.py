@@ -1,4 +1,4 @@
-"""Claims in FHIR R4, for money or for an authorisation. Sources: claim.html; Da Vinci PAS 2.2.1."""
+"""Parse FHIR R4 Claims for payment or prior authorisation. Sources: claim.html; Da Vinci PAS 2.2.1."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ CORRECTS: Final[dict[str, How | None]] = {
     **dict.fromkeys(("7", "corrects", "replacement", "replaces"), "replaces"),
     **dict.fromkeys(("resends", "resubmission", "resubmits"), "resends"),
 }
-"""By which words a claim takes another's place. Other relations change nothing there."""
+"""The `Claim.related` relationship codes that mark a correction. Other relationships are ignored."""
 
 
 def bill_of(resource: Resource) -> Bill:
-    """A Claim; or a question about one, which need not say sums."""
+    """Parse a Claim, or an eligibility request, for which amounts are optional."""
     said = resource.said
     use = use_of(said)
     lines, total = lines_of(resource, is_for_money=use == "claim" and resource.found.kind == "Claim")
@@ -45,17 +45,17 @@ def bill_of(resource: Resource) -> Bill:
 
 
 def use_of(said: Member) -> Use:
-    """What a claim or its answer is about."""
+    """Return whether a claim or response concerns payment, or a standard or urgent authorisation."""
     if said["use"].word(USES) in ("", "claim"):
         return "claim"
     return "urgent" if URGENT & words(said["priority"]) else "standard"
 
 
-# --- who pays -------------------------------------------------------------------------------------------------------
+# --- payers -----------------------------------------------------------------------------------------------------------
 
 
 def _insurance(resource: Resource) -> tuple[Insurance, ...]:
-    """The coverages, in the order in which their payers pay."""
+    """Parse the claim's coverages in the order in which their payers pay."""
     said = list(resource.said["insurance"])
     require_few(resource.said["insurance"], said, NAMES_MAX)
     said.sort(key=lambda one: one["sequence"].whole(SEQUENCE_MAX))
@@ -82,7 +82,7 @@ def _insured(resource: Resource, one: Member, items: Sequence[str], *, is_alone:
 
 
 def _payer(resource: Resource) -> Names:
-    """Whom the claim is for where it says that by its coverage alone."""
+    """Return the payer of the focal coverage, for a claim that has no `insurer`."""
     for one in resource.said["insurance"]:
         if one["focal"].truth() is not False:
             cover = resource.followed(one["coverage"])
@@ -98,5 +98,7 @@ def _related(resource: Resource) -> Related | None:
             claim = resource.referred(one["claim"]) or one["reference"].names()
             found[claim] = Related(claim=claim, how=CORRECTS[said[0]])
     if len(found) > 1:
-        raise resource.said["related"].refuse(f"it takes the place of {len(found)} claims: one is possible")
+        raise resource.said["related"].refuse(
+            f"the claim corrects {len(found)} claims, but only one is allowed"
+        )
     return next(iter(found.values()), None)

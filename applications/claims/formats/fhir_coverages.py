@@ -1,4 +1,4 @@
-"""Coverages in FHIR R4. Source: coverage.html."""
+"""Parse FHIR R4 Coverage resources. Source: coverage.html."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from consilium.formats import bounded
 
 ORDER_MAX: Final = 99
 FOR_EVER: Final = 2200
-"""A coverage that ends in such a year, as in 9999, goes on."""
+"""A coverage that ends in this year or later, such as 9999, is treated as open-ended."""
 
 _ANY_YEAR: Final = range(1, 10_000)
 
 
 def cover_of(resource: Resource) -> Cover:
-    """A Coverage."""
+    """Parse a Coverage resource."""
     said = resource.said
     last = day_in(said["period"]["end"], last=True, years=_ANY_YEAR)
     plans = [one for one in said["class"] if "plan" in words(one["type"])]

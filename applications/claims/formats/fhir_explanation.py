@@ -1,8 +1,8 @@
-"""What a claim came to, for the patient's own programs: ExplanationOfBenefit.
+"""Write an adjudicated claim as an ExplanationOfBenefit for the patient's own apps.
 
-The provider's Claim says who treated the patient, where, and for what; the answer adds who pays. CARIN Blue Button asks
-for more than every claim has. Nothing is made up to fill that: a statement names the profile of its type, and is as
-complete as its claim.
+The provider's Claim supplies the practitioner, place and diagnosis, and the payer's response supplies the amounts.
+CARIN Blue Button requires more than some claims contain. Missing data is never invented: the resource names the
+profile for its type and is only as complete as its claim.
 
 Sources: FHIR R4 explanationofbenefit.html; CARIN Blue Button 2.2.0.
 """
@@ -38,21 +38,23 @@ PROFILES: Final = {
     "professional": "Professional-NonClinician",
     "vision": "Professional-NonClinician",
 }
-"""By the type of a claim."""
+"""The CARIN profile for each claim type."""
 VERSION: Final = "2.2.0"
 OF_THE_CLAIM: Final = frozenset({"extension", "implicitRules", "modifierExtension", "text"})
-"""What speaks of the claim itself, and not of the treatment."""
+"""Elements that describe the Claim resource itself and are therefore not copied."""
 STATUS: Final = f"{CARIN}CodeSystem/C4BBPayerAdjudicationStatus"
 NETWORK: Final = {
     "category": coded(f"{CARIN}CodeSystem/C4BBAdjudicationDiscriminator", "benefitpaymentstatus"),
     "reason": coded(STATUS, "other"),
 }
-"""That no network of providers has a part in what is paid. CARIN wants it said for each line."""
+"""The adjudication that says provider networks do not affect the benefit. CARIN requires it on each line."""
 
 
 def write_explanation(bill: Bill, reply: Reply) -> bytes:
-    """What a payer's answer to a claim comes to, for the patient. Without a number of the payer's own, the claim's
-    stands in its place."""
+    """Return an ExplanationOfBenefit for a claim and its response.
+
+    It uses the claim's number if the payer gave none.
+    """
     if came_as("ExplanationOfBenefit", reply.document):
         return reply.document
     claim = original(bill)
@@ -95,7 +97,7 @@ def write_explanation(bill: Bill, reply: Reply) -> bytes:
 
 
 def original(bill: Bill) -> Json:
-    """The Claim as its provider wrote it, or nothing."""
+    """Return the provider's original Claim resource, or an empty dict if there is none."""
     try:
         found = Source(bill.document).resources("Claim")
     except Refused:
@@ -104,18 +106,18 @@ def original(bill: Bill) -> Json:
 
 
 def came_as(kind: str, document: bytes) -> bool:
-    """Whether something came as a resource of this type."""
+    """Return whether the document contains a resource of this type."""
     try:
         return bool(document) and bool(Source(document).resources(kind))
     except Refused:
         return False
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def _taken_over(value: Mapping[str, Any], theirs: str, ours: str) -> Json:
-    """The members of one type that another one has too, in the same sense."""
+    """Copy the elements that two FHIR types share with the same name, type and cardinality."""
     known, wanted = types()[theirs].members, types()[ours].members
     taken: Json = {}
     for name, one in value.items():
@@ -137,7 +139,7 @@ def _number(item: Json, place: int) -> int:
 
 
 def _meta(claim: Json, reply: Reply) -> Json:
-    """Its profile, by what kind of claim it is about."""
+    """Build `meta` with the CARIN profile for the claim's type."""
     said = Member(claim, "Claim", BAD_MEMBER)
     kind = next((PROFILES[word] for word in words(said["type"]) if word in PROFILES), None)
     if kind == PROFILES["institutional"] and "inpatient" in words(said["subType"]):
@@ -150,7 +152,7 @@ def _meta(claim: Json, reply: Reply) -> Json:
 
 
 def _period(bill: Bill) -> Json:
-    """From the first to the last day on which something was done."""
+    """Return the period from the first to the last date of service."""
     first = [day for line in bill.lines if (day := day_of(bill, line))]
     last = [day for line in bill.lines if (day := line.last_day or day_of(bill, line))]
     return write.period(min(first, default=None), max(last, default=None))
@@ -168,7 +170,7 @@ def _insurance(bill: Bill) -> list[Json]:
 
 
 def _line(line: Line) -> Json:
-    """A line of a claim whose document does not say more."""
+    """Build an item for a line that is not in the original Claim resource."""
     return {
         "sequence": line.number,
         "productOrService": write.service(line.service, line.called),
@@ -179,7 +181,7 @@ def _line(line: Line) -> Json:
 
 
 def _answered(item: Json, answer: Decided | None, currency: str, inner: str = "detail") -> Json:
-    """A line with what the payer says of it, and so on within."""
+    """Add the payer's adjudications to an item and, recursively, to its details."""
     answers = {} if answer is None else {one.number: one for one in answer.details}
     details = [
         _answered(one, answers.get(_number(one, place)), currency, "subDetail")
@@ -193,7 +195,7 @@ def _answered(item: Json, answer: Decided | None, currency: str, inner: str = "d
 
 
 def _payment(reply: Reply) -> Json:
-    """Whether it was paid, and how much."""
+    """Build the `payment` element with its CARIN status and amount."""
     if reply.outcome not in ("denied", "granted") or reply.use != "claim":
         return {}
     denied = any(one.denied for one in reply.lines)

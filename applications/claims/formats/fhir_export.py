@@ -1,12 +1,12 @@
-"""Claims of this network as other systems read them, in FHIR R4.
+"""Export claims data as FHIR R4.
 
-    write_reply(bill, reply)          # ClaimResponse; for an authorisation in the form of Da Vinci PAS
-    write_explanation(bill, reply)    # ExplanationOfBenefit, as CARIN Blue Button has it
+    write_reply(bill, reply)          # ClaimResponse; Da Vinci PAS for an authorisation
+    write_explanation(bill, reply)    # ExplanationOfBenefit (CARIN Blue Button)
     write_remittance(remittance)      # PaymentReconciliation
     write_cover(cover)                # Coverage
 
-What came as such a document is handed on as it came, to the byte. The rest is written so that `fhir` reads the same
-again. Of a thing with many names FHIR has room for two: what it is referred to by, and a number.
+A document that arrived in the requested format is returned byte for byte. Anything else is written so that `fhir`
+parses it back to the same values, except that a FHIR Reference holds only one reference and one identifier.
 
 Sources: FHIR R4 claimresponse.html, paymentreconciliation.html, coverage.html; Da Vinci PAS 2.2.1.
 """
@@ -26,12 +26,11 @@ __all__ = ["write_cover", "write_explanation", "write_remittance", "write_reply"
 
 PAS: Final = "http://hl7.org/fhir/us/davinci-pas/StructureDefinition/extension-"
 ACTIONS: Final = "https://codesystem.x12.org/005010/306"
-"""What a payer did with what was asked for: A1 granted it, A3 denied it, A4 waits, A6 granted less, NA: it needs no
-authorisation."""
+"""The X12 review action codes: A1 approved, A3 denied, A4 pended, A6 modified, NA no authorisation required."""
 
 
 def write_reply(bill: Bill, reply: Reply) -> bytes:
-    """A payer's answer to a claim, or to a request for an authorisation."""
+    """Return the ClaimResponse for a claim or a prior authorisation request."""
     if came_as("ClaimResponse", reply.document):
         return reply.document
     is_request = reply.use != "claim"
@@ -62,7 +61,7 @@ def write_reply(bill: Bill, reply: Reply) -> bytes:
 
 
 def write_remittance(remittance: Remittance) -> bytes:
-    """A payment, and for what it is."""
+    """Return the PaymentReconciliation for a payment."""
     if remittance.document:
         return remittance.document
     payment = {
@@ -79,7 +78,7 @@ def write_remittance(remittance: Remittance) -> bytes:
 
 
 def write_cover(cover: Cover) -> bytes:
-    """A coverage."""
+    """Return the Coverage resource for a coverage."""
     if cover.document:
         return cover.document
     plan = coded(f"{HL7}coverage-class", "plan")
@@ -96,11 +95,11 @@ def write_cover(cover: Cover) -> bytes:
     return encoded(lean(coverage))
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def _part(part: Paid, currency: str) -> Json:
-    """What is paid for one claim, or taken back."""
+    """Build the `detail` entry for one claim's payment or recoupment."""
     kind = "payment" if part.claim and part.amount >= 0 else "adjustment"
     return {
         "type": coded(f"{HL7}payment-type", kind),
@@ -133,7 +132,7 @@ def _item(reply: Reply, answer: Decided) -> Json:
 
 
 def _reviewed(reply: Reply, answer: Decided) -> Json:
-    """A service for which an authorisation was asked, as Da Vinci PAS has it."""
+    """Build the Da Vinci PAS response item for a requested service."""
     adjudications = write.adjudications(answer, reply.currency)
     adjudications[0] = {"extension": [_action(reply, answer)], **adjudications[0]}
     first, last = answer.first_day or reply.first_day, answer.last_day or reply.last_day
@@ -147,7 +146,7 @@ def _reviewed(reply: Reply, answer: Decided) -> Json:
 
 
 def _action(reply: Reply, answer: Decided) -> Json:
-    """What the payer did with it, and under which number."""
+    """Build the PAS reviewAction extension with the decision and the authorisation number."""
     if answer.denied:
         code = "A3"
     elif reply.outcome == "pended" and answer.paid is None:
@@ -165,6 +164,6 @@ def _action(reply: Reply, answer: Decided) -> Json:
 
 
 def _extension(url: str, member: str, value: Any) -> Json:
-    """An extension, or nothing where it would say nothing."""
+    """Build an extension, or an empty dict if it has no value."""
     said = lean({member: value})
     return {"url": url, **said} if said else {}

@@ -1,7 +1,7 @@
-"""The lines of a claim in FHIR R4: what was given when, and what is asked for it.
+"""Parse the lines of a FHIR R4 Claim: services, dates and charges.
 
-A sum that a line does not say follows from its price, from its details, or from the claim's total, if these leave no
-choice. Sources: FHIR R4 claim.html; Da Vinci PAS 2.2.1.
+A missing charge is derived from the unit price, the details or the claim's total if that is unambiguous. Sources:
+FHIR R4 claim.html; Da Vinci PAS 2.2.1.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from consilium.ledger.api import UINT_MAX, Refused
 
 SEQUENCE_MAX: Final = 2**31 - 1
 ABSENT: Final = "http://terminology.hl7.org/CodeSystem/data-absent-reason|"
-"""How the code of a service begins that has none: then its revenue code says what it was."""
+"""The prefix of a data-absent service code. The line's revenue code then identifies the service."""
 
 Days = tuple[date | None, date | None]
 NO_DAYS: Final[Days] = (None, None)
@@ -31,8 +31,10 @@ _ONE: Final = Decimal(1)
 
 
 def lines_of(resource: Resource, *, is_for_money: bool) -> tuple[tuple[Line, ...], int]:
-    """The lines, and the total. Raises Refused `claims.bad_member` where money is asked for a line, and nothing says
-    how much."""
+    """Return a claim's lines and its total.
+
+    Raises Refused `claims.bad_member` if a required charge cannot be derived.
+    """
     said = resource.said
     items = [one for one in said["item"] if not _is_taken_out(one)]
     require_few(said["item"], items)
@@ -44,29 +46,28 @@ def lines_of(resource: Resource, *, is_for_money: bool) -> tuple[tuple[Line, ...
     ]
     if silent and is_for_money and (total is None or total > known):
         if total is None or len(silent) > 1:
-            raise items[silent[0]]["net"].refuse("missing: nothing says what is asked for it")
+            raise items[silent[0]]["net"].refuse("missing: the line's charge cannot be derived")
         lines[silent[0]] = replace(lines[silent[0]], net=total - known)
     return tuple(lines), _require_bounded(said["item"], known if total is None else total)
 
 
 def require_few(member: Member, items: Sequence[Member], most: int = LINES_MAX) -> None:
-    """Raises Refused `claims.too_many_lines`."""
+    """Raise Refused `claims.too_many_lines` if there are more than `most` items."""
     if len(items) > most:
         raise TOO_MANY_LINES(f"{member.path} has {len(items)}; the limit is {most}")
 
 
 def _is_taken_out(item: Member) -> bool:
-    """Whether an update says that a line is not asked for any more."""
+    """Return whether an updated request cancels this line."""
     changes = list(item["modifierExtension"])
     for one in changes:
         if not one["url"].text().endswith(("infoCancelled", "infoCancelledFlag")):
-            raise one.refuse("it changes what the line means, and is not known here")
+            raise one.refuse("this modifier extension changes the line's meaning and is not supported")
     return any(one["valueBoolean"].truth() for one in changes)
 
 
 def _line(resource: Resource, item: Member, place: int, period: Days | None) -> Line:
-    """A line, given within a `period`, or a detail of one, without. `place` is its number where the document says
-    none."""
+    """Parse a line, or a detail if `period` is None. `place` is the default sequence number."""
     parts = [*item["detail"], *item["subDetail"]]
     require_few(item, parts)
     details = tuple(_line(resource, one, number, None) for number, one in enumerate(parts, 1))
@@ -74,7 +75,7 @@ def _line(resource: Resource, item: Member, place: int, period: Days | None) -> 
     units = _ONE if said is None else said
     price = resource.price(item["unitPrice"])
     price = price if price is None or factor is None else price * factor
-    # A discount is a detail, and less than nothing; a line is not.
+    # A detail can be negative because it can be a discount. A line cannot.
     net = resource.sum(item["net"], may_be_negative=period is None)
     days = _days(item, "serviced")
     days = (period or NO_DAYS) if days == NO_DAYS else days
@@ -98,7 +99,7 @@ def _line(resource: Resource, item: Member, place: int, period: Days | None) -> 
 def _net(
     resource: Resource, item: Member, price: Decimal | None, units: Decimal, details: Sequence[Line]
 ) -> int:
-    """What is asked for a line that does not say it: what follows from its price or its details."""
+    """Derive a line's missing charge from its unit price or its details."""
     if price is None:
         return _require_bounded(item, sum(line.net for line in details))
     product = price * units
@@ -115,7 +116,7 @@ def _require_bounded(member: Member, units: int) -> int:
 
 
 def _days(said: Member, name: str) -> Days:
-    """The first and the last day of `servicedDate`, `servicedPeriod` or `billablePeriod`."""
+    """Return the first and last day of `servicedDate`, `servicedPeriod` or `billablePeriod`."""
     day, period = said[f"{name}Date"], said[f"{name}Period"]
     if day:
         return day_in(day), day_in(day, last=True)

@@ -1,4 +1,4 @@
-"""What documents call a patient, for clerks who look for one by name."""
+"""Extract the patient's display name from a Claim or Coverage, for billing staff."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from consilium.ledger.api import Refused
 
 
 def patient_of(said: Bill | Cover) -> str:
-    """A patient's name; without one the number, or nothing."""
+    """Return the patient's name, or else their identifier, or else an empty string."""
     kind, member = ("Claim", "patient") if isinstance(said, Bill) else ("Coverage", "beneficiary")
     return _name(said.document, kind, member) or _number(said.patient)
 

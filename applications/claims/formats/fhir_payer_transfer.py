@@ -1,11 +1,12 @@
-"""What one payer tells the next of a patient, as one FHIR Bundle: the coverage, answered claims, and authorisations.
+"""The FHIR Bundle for payer-to-payer exchange: a patient's coverage, adjudicated claims and authorisations.
 
-Left out are sums that were accepted or paid, and what the patient had to pay of them. So answers are written anew, with
-reasons only where something was denied, and a claim stands as its provider wrote it.
+The Bundle omits allowed amounts, payments and the patient's cost sharing. Responses are therefore rewritten, with
+reasons only for denials, while each claim stays as its provider wrote it.
 
-Providers may each have a `Patient/1` who is somebody else. So all that a claim refers to is put inside it.
+Different providers may use `Patient/1` for different people, so each claim contains the resources that it refers
+to.
 
-Sources: 42 CFR 422.121(b)(4)(ii), as 89 FR 8974 has it; FHIR R4 bundle.html, references.html.
+Sources: 42 CFR 422.121(b)(4)(ii), as published in 89 FR 8974; FHIR R4 bundle.html, references.html.
 """
 
 from __future__ import annotations
@@ -27,18 +28,18 @@ from consilium.formats import Found, Json, coded, concept, encode_document as en
 from consilium.ledger.api import Refused
 
 OF_OTHERS: Final = frozenset({"implicitRules", "insurance", "related"})
-"""Members of a claim that lead to other coverages and claims."""
+"""The elements of a Claim that are dropped because they lead to other coverages and claims."""
 
 
 class Answered(NamedTuple):
-    """A claim, or a request for an authorisation, and what the payer said."""
+    """A claim or prior authorisation request with the payer's response."""
 
     bill: Bill
     reply: Reply
 
 
 def write_bundle(cover: Cover, answered: Iterable[Answered]) -> bytes:
-    """The Bundle, without sums of payers and patients."""
+    """Build the transfer Bundle, without the amounts that the payer or the patient paid."""
     about = _address()
     entries = [(about, write_cover(replace(cover, document=b"")))]
     for bill, reply in answered:
@@ -52,7 +53,7 @@ def write_bundle(cover: Cover, answered: Iterable[Answered]) -> bytes:
 
 
 def read_bundle(raw: bytes) -> list[Answered]:
-    """The claims and authorisations of such a Bundle, with their answers. Raises Refused as `fhir.read_bills` does."""
+    """Return the claims in a transfer Bundle with their responses. Raises Refused as `fhir.read_bills` does."""
     bills = {name: one for one in fhir.read_bills(raw) for name in one.names}
     pairs = [
         (next((bills[name] for name in one.claim if name in bills), None), one)
@@ -61,16 +62,16 @@ def read_bundle(raw: bytes) -> list[Answered]:
     return [Answered(bill, reply) for bill, reply in pairs if bill is not None]
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def _address() -> str:
-    """By which entries refer to each other. Ids of the ledger stay here: they would show there what is one person's."""
+    """Return a random `fullUrl` for an entry. Ledger ids are not used because they would link one person's claims."""
     return uuid4().urn
 
 
 def _claim(bill: Bill, cover: str) -> Json:
-    """The claim as its provider wrote it, for this coverage alone."""
+    """Return the provider's Claim, rewritten to refer only to this coverage."""
     plain = {
         "resourceType": "Claim",
         **identity("Claim", (*bill.names, *bill.numbers)),
@@ -103,7 +104,7 @@ def _item(line: Line, currency: str) -> Json:
 
 
 def _as_written(bill: Bill) -> Json:
-    """The provider's own Claim, with all that it refers to inside it; nothing where it came as something else."""
+    """Return the original Claim with its referenced resources contained, or an empty dict if there is no original."""
     try:
         source = Source(bill.document)
     except Refused:
@@ -119,7 +120,7 @@ def _as_written(bill: Bill) -> Json:
         if not isinstance(value, dict):
             return value
         if "valueMoney" in value:
-            return {}  # an extension: it may say what the patient paid
+            return {}  # a Money extension could reveal what the patient paid
         target = source.document.follow(value, at)
         if target is not None and target.kind not in ABOUT_CLAIMS:
             name, _ = inside.setdefault(id(target), (f"{len(inside) + 1}", target))
@@ -135,7 +136,7 @@ def _as_written(bill: Bill) -> Json:
 
 
 def _without_sums(bill: Bill, reply: Reply) -> Reply:
-    """An answer as another payer may know it: what was granted, and why something was denied."""
+    """Strip a response down to what another payer may see: the approvals, and the reasons for denials."""
     units = {one.number: one.units for one in bill.lines}
     return replace(
         reply,

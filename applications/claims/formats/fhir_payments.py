@@ -1,4 +1,4 @@
-"""Payments in FHIR R4: PaymentReconciliation, and PaymentNotice, which tells of one to whoever was paid.
+"""Parse FHIR R4 PaymentReconciliation resources and the PaymentNotices that announce them to payees.
 
 Sources: FHIR R4 paymentreconciliation.html, paymentnotice.html.
 """
@@ -20,7 +20,7 @@ from consilium.formats import Member, bounded
 
 
 def remittance_of(resource: Resource, notices: Sequence[Resource] = ()) -> Remittance:
-    """A PaymentReconciliation, with what notices of it add."""
+    """Parse a PaymentReconciliation, merging in the payee, amount and identifiers of its notices."""
     said = resource.said
     details = list(said["detail"])
     if len(details) > PARTS_MAX:
@@ -46,7 +46,7 @@ def remittance_of(resource: Resource, notices: Sequence[Resource] = ()) -> Remit
 
 
 def noticed(notice: Resource) -> Remittance:
-    """A PaymentNotice that comes without its payment: a payment for one claim."""
+    """Parse a standalone PaymentNotice as a payment for one claim."""
     said = notice.said
     amount = _sum(notice, said["amount"])
     part = Paid(
@@ -77,7 +77,7 @@ def _part(resource: Resource, detail: Member, payee: Names) -> Paid:
 
 
 def _sum(resource: Resource, money: Member) -> int:
-    """A sum that may not be missing; less than nothing is taken back."""
+    """Parse a required amount. A negative amount is a recoupment."""
     units = resource.sum(money, may_be_negative=True)
     if units is None:
         raise money.refuse("missing")

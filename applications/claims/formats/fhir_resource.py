@@ -1,4 +1,4 @@
-"""A resource about claims: by what names it speaks of others, and its sums, which are all in one currency."""
+"""Access to a FHIR claims resource: its identifiers, its references, and its amounts, which must share one currency."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ ABOUT_CLAIMS: Final = frozenset(
 )
 TAKEN_BYTES_MAX: Final = 64 * 1024 * 1024
 PRICE_PLACES_MAX: Final = 6
-"""Behind a minor unit."""
+"""The number of decimal places that a unit price may have beyond the currency's minor unit."""
 OVER: Final = frozenset({"cancelled", "entered-in-error"})
-"""The states of a resource that does not hold any more."""
+"""The statuses of a resource that is no longer valid."""
 STATES: Final = OVER | {"", "active"}
 
 _AS_FHIR: Final = re.compile(r"[0-9]{4}(?:-[0-9]{2}){0,2}(?:[T ].*)?")
@@ -49,31 +49,34 @@ _VERSION: Final = re.compile(r"/_history/[^/]*\Z")
 
 
 class Source:
-    """A file. Raises Refused `claims.bad_document`, or `bundle.*` where it is no sound JSON or XML."""
+    """A parsed FHIR file. Raises Refused `claims.bad_document`, or `bundle.*` for malformed JSON or XML."""
 
     def __init__(self, raw: bytes) -> None:
         self.document = Document(raw, BAD_DOCUMENT)
         self.about_claims = len(self.among(self.document.found))
-        """How many resources it has that are about claims."""
+        """The number of claims resources in the file."""
         self.taken_bytes = 0
-        """Of all excerpts: what many claims refer to goes along with each."""
+        """The total size of all excerpts. A shared resource is copied into each excerpt that refers to it."""
 
     def among(self, found: Collection[Found]) -> list[Found]:
-        """Those that are about claims, and stand by themselves."""
+        """Return the claims resources among `found` that are not contained in another resource."""
         return [one for one in found if one.container is None and one.kind in ABOUT_CLAIMS]
 
     def resources(self, *kinds: str) -> list[Resource]:
-        """All of some types."""
+        """Return all resources of the given types."""
         return [Resource(self, one) for kind in kinds for one in self.document.of(kind)]
 
     @cached_property
     def mark(self) -> str:
-        """Tells it from all other files."""
+        """The file's SHA-256 hash, which distinguishes it from other files."""
         return hashlib.sha256(self.document.raw).hexdigest()
 
 
 class Resource:
-    """See the module. What cannot be used is refused with `claims.bad_member`, sums with `money.*`."""
+    """One resource in a `Source`.
+
+    Invalid elements raise Refused `claims.bad_member`, and invalid amounts `money.*`.
+    """
 
     def __init__(self, source: Source, found: Found) -> None:
         self.source = source
@@ -81,30 +84,33 @@ class Resource:
         self.found = found
         self.said = Member(found.value, found.kind, BAD_MEMBER)
         self.currency = ""
-        """Nothing until a sum was read."""
+        """The resource's currency, which is empty until an amount has been read."""
 
     def is_cancelled(self) -> bool:
-        """Whether it does not hold any more. Raises Refused `claims.bad_member` for a draft."""
+        """Return whether the resource is cancelled or entered in error.
+
+        Raises Refused `claims.bad_member` for a draft.
+        """
         if self.said["modifierExtension"]:
             raise self.said["modifierExtension"].refuse(
-                "it changes what the resource means, and is not known here"
+                "this modifier extension changes the resource's meaning and is not supported"
             )
         if self.said["status"].text() == "draft":
-            raise self.said["status"].refuse("a draft: finish it first")
+            raise self.said["status"].refuse("the resource is a draft: finalise it first")
         return self.said["status"].word(STATES) in OVER
 
     # --- names --------------------------------------------------------------------------------------------------------
 
     def names(self) -> Names:
-        """By what others speak of it: its type and id, its address, its identifiers."""
+        """Return the names that can refer to this resource: its type and id, its URL and its identifiers."""
         return bounded(self._names(self.found))
 
     def referred(self, *references: Member) -> Names:
-        """The names of what References mean."""
+        """Return all names of the resources that these References point to."""
         return bounded([name for one in references for name in self._referred(one)])
 
     def followed(self, reference: Member) -> Resource | None:
-        """What a Reference means, if the document has it."""
+        """Resolve a Reference within the document, or return None."""
         target = self.document.follow(reference.value, self.found)
         return None if target is None else Resource(self.source, target)
 
@@ -133,17 +139,17 @@ class Resource:
         identified = Member(found.value, found.kind, BAD_MEMBER)["identifier"].names()
         yield from identified
         if found.container is not None and not identified:
-            # The id of what stands inside another resource counts in this file alone.
+            # The id of a contained resource is meaningful only within this file.
             yield f"{found.kind}|#{found.id}@{self.source.mark}"
 
-    # --- sums ---------------------------------------------------------------------------------------------------------
+    # --- amounts ------------------------------------------------------------------------------------------------------
 
     def sum(self, money: Member, *, may_be_negative: bool = False) -> int | None:
-        """A sum in minor units; None where there is none."""
+        """Parse a Money element into minor units, or return None if it is absent."""
         return self._units(money, 0, may_be_negative=may_be_negative)
 
     def price(self, money: Member) -> Decimal | None:
-        """A price in minor units, of which it may have parts: tablets cost less than a cent."""
+        """Parse a unit price into minor units. It can be fractional, because a tablet may cost less than a cent."""
         units = self._units(money, PRICE_PLACES_MAX, may_be_negative=True)
         return None if units is None else Decimal(units) / 10**PRICE_PLACES_MAX
 
@@ -159,7 +165,7 @@ class Resource:
         except Refused as refusal:
             raise Refused(refusal.code, f"{money.path}: {refusal.words}") from None
         if units < 0 and not may_be_negative:
-            raise Refused("money.bad_sum", f"{money.path}: {value.text()} is less than nothing")
+            raise Refused("money.bad_sum", f"{money.path}: {value.text()} is negative")
         return units
 
     def _currency_of(self, money: Member) -> str:
@@ -169,23 +175,27 @@ class Resource:
         if not said:
             said = self.currency or next(_currencies(self.found.value), "")
             if not said:
-                raise Refused("money.bad_currency", f"{money.path}: no sum of the document says its currency")
+                raise Refused(
+                    "money.bad_currency", f"{money.path}: no amount in the document states a currency"
+                )
         if said != self.currency:
             try:
                 code = currency_code(said)
             except Refused as refusal:
                 raise Refused(refusal.code, f"{money.path}: {refusal.words}") from None
             if self.currency and code != self.currency:
-                raise OTHER_CURRENCY(f"{money.path}: {code}, and other sums are in {self.currency}")
+                raise OTHER_CURRENCY(f"{money.path}: {code}, but other amounts are in {self.currency}")
             self.currency = code
         return self.currency
 
     # --- the document -------------------------------------------------------------------------------------------------
 
     def taken(self, without: Collection[str] = (), bytes_max: int = DOCUMENT_BYTES_MAX) -> bytes:
-        """The resource with all that it refers to, but nothing of the types `without`. Where the document is about
-        nothing else, that is the document as it came, to the byte: signatures over it stay good. Raises Refused
-        `claims.too_long`."""
+        """Return the resource and everything that it refers to, except resources of the types in `without`.
+
+        If the file has no other claims resources, return it byte for byte so that signatures over it stay valid.
+        Raises Refused `claims.too_long`.
+        """
         taken = self.document.raw
         if self.source.about_claims > 1 or self.found.container is not None:
             around = self.document.reached(self.found, {"Bundle", "Parameters", *without})
@@ -196,30 +206,33 @@ class Resource:
             raise TOO_LONG(f"{len(taken)} bytes; the limit is {bytes_max}")
         if self.source.taken_bytes > TAKEN_BYTES_MAX:
             raise TOO_LONG(
-                f"{TAKEN_BYTES_MAX} bytes are the limit for all claims of a file, each with what it refers to"
+                "the claims in one file, each with its referenced resources, may total at most "
+                f"{TAKEN_BYTES_MAX} bytes"
             )
         return taken
 
 
 def day_in(member: Member, *, last: bool = False, years: range = YEARS) -> date | None:
-    """The day that a member names, however it is written, at the place where it was written; of a month the first or
-    the last. Raises Refused `claims.bad_member`, also where it may be two days."""
+    """Parse a date element in any common format, as the author's local date. A month gives its first or `last` day.
+
+    Raises Refused `claims.bad_member` if the date is invalid or ambiguous.
+    """
     if member and not _AS_FHIR.fullmatch(str(member.value)):
         meant = [str(day) for day in typed_dates.possible_days(member.text())]
         if len(meant) > 1:
-            raise member.refuse(f"{member.text()[:40]!r} may be {' or '.join(meant)}: write it so")
+            raise member.refuse(f"{member.text()[:40]!r} may be {' or '.join(meant)}: write it as YYYY-MM-DD")
         if meant:
             member = Member(meant[0], member.path, member.refusal)
     return member.day(last=last, years=years)
 
 
 def words(concept: Member) -> frozenset[str]:
-    """The codes of a CodeableConcept without their systems, or its text."""
+    """Return a CodeableConcept's codes in lower case without their systems, or else its text."""
     return frozenset(name.rpartition("|")[2].casefold() for name in concept.codes())
 
 
 def _currencies(value: Any) -> Iterator[str]:
-    """Of all sums in a resource."""
+    """Yield the currency of each amount in a resource, ignoring contained resources."""
     if isinstance(value, list):
         for one in value:
             yield from _currencies(one)

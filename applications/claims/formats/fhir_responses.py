@@ -1,7 +1,7 @@
-"""Answers to claims in FHIR R4: ClaimResponse, and ExplanationOfBenefit, by which payers tell patients the same.
+"""Parse payers' responses in FHIR R4: ClaimResponse, and ExplanationOfBenefit, its equivalent for patients.
 
-Sources: FHIR R4 claimresponse.html, explanationofbenefit.html; Da Vinci PAS 2.2.1, whose decisions stand in extensions;
-CARIN Blue Button 2.2.0, which has words of its own for what was paid.
+Sources: FHIR R4 claimresponse.html, explanationofbenefit.html; Da Vinci PAS 2.2.1, which puts decisions in
+extensions; CARIN Blue Button 2.2.0, which has its own codes for paid amounts.
 """
 
 from __future__ import annotations
@@ -29,12 +29,15 @@ ACTIONS: Final[dict[str, Decision]] = {
     **dict.fromkeys(("a3", "c"), "denied"),
     **dict.fromkeys(("a4", "ct"), "pended"),
 }
-"""What a reviewer did with a request (X12 306): granted it in whole, in part or otherwise, or none was needed; denied
-or cancelled it; waits, or wants to be called."""
+"""The decision for each X12 306 review action.
+
+Granted: certified in total or in part, modified, or not required. Denied: not certified, or cancelled. Pended:
+pended, or contact the payer.
+"""
 PERIODS: Final = ("extension-itemPreAuthPeriod", "extension-itemAuthorizedDate")
 SEQUENCES: Final = ("itemSequence", "detailSequence", "subDetailSequence", "sequence")
 STATUS: Final = "/C4BBPayerAdjudicationStatus|"
-"""These stand where reasons do, and are none: whether it was paid or denied, and by whose contract."""
+"""The system of CARIN codes that appear in `reason` but give the payment or network status, not a reason."""
 
 _SUMS: Final = {
     "allowed": "allowed",
@@ -45,13 +48,13 @@ _SUMS: Final = {
     "paidtoprovider": "handed",
     "submitted": "submitted",
 }
-"""What the sums of an adjudication say, by their category."""
+"""The amount that each adjudication category states."""
 _UNITS: Final = frozenset({"allowedunits", "authorised", "authorized"})
 
 
 @dataclass(slots=True)
 class _Said:
-    """What the adjudications of one level say together."""
+    """The combined content of the adjudications of one claim, line or detail."""
 
     sums: dict[str, int] = field(default_factory=dict)
     reasons: list[str] = field(default_factory=list)
@@ -59,14 +62,14 @@ class _Said:
     number: str = ""
     units: Decimal | None = None
     is_moved: bool = False
-    """Another line stands in its place."""
+    """Whether a line that the payer added replaces this one."""
 
     def is_telling(self) -> bool:
-        """Whether it says anything of whether something is granted."""
+        """Return whether the adjudications indicate an approval or a denial."""
         return not self.is_moved and bool(self.sums or self.decision or self.units is not None)
 
     def is_denied(self) -> bool:
-        """Whether nothing is granted: as it says, or because payer and patient pay nothing for what was billed."""
+        """Return whether it is denied, either explicitly or because neither payer nor patient pays anything."""
         if self.decision:
             return self.decision == "denied"
         allowed, patient = self.sums.get("allowed"), self.sums.get("patient_pays")
@@ -75,7 +78,7 @@ class _Said:
 
 
 def reply_of(resource: Resource) -> Reply:
-    """A ClaimResponse or an ExplanationOfBenefit."""
+    """Parse a ClaimResponse or an ExplanationOfBenefit."""
     said = resource.said
     whole = _said(resource, said["adjudication"])
     whole.sums |= _said(resource, said["total"]).sums
@@ -111,7 +114,10 @@ def reply_of(resource: Resource) -> Reply:
 
 
 def _claim(resource: Resource) -> Names:
-    """The claim that is answered. Statements for patients name it by its number with the payer, which is their own."""
+    """Return the names of the adjudicated claim.
+
+    An ExplanationOfBenefit may identify it only by its own identifier.
+    """
     said = resource.said
     found = resource.referred(said["request"], said["claim"])
     return found or (said["identifier"].names() if resource.found.kind == "ExplanationOfBenefit" else ())
@@ -135,7 +141,7 @@ def _outcome(
 
 
 def _in_all(whole: _Said, lines: Iterable[Decided], name: str) -> int | None:
-    """A total, or what the lines add up to."""
+    """Return the stated total, or else the sum of the lines, or None if neither is known."""
     total = _sum(whole, name)
     if total is not None:
         return total
@@ -148,19 +154,19 @@ def _in_all(whole: _Said, lines: Iterable[Decided], name: str) -> int | None:
 
 
 def _sum(said: _Said, name: str) -> int | None:
-    """One of the sums. Some say no benefit, but what was handed to provider and patient."""
+    """Return one amount. If no benefit is stated, use what was paid to the provider and the patient."""
     return said.sums.get(name, said.sums.get("handed") if name == "paid" else None)
 
 
 def _adjustment(resource: Resource, paid: int | None, payment: int | None) -> int:
-    """By how much the payment is less than the benefit. Some write that with a minus."""
+    """Return how much less the payment is than the benefit. Some systems write this as a negative number."""
     adjustment = resource.sum(resource.said["payment"]["adjustment"], may_be_negative=True) or 0
     is_taken_off = adjustment < 0 and paid is not None and payment == paid + adjustment
     return -adjustment if is_taken_off else adjustment
 
 
 def _errors(said: Member) -> list[str]:
-    """Why a claim could not be processed."""
+    """Return the reasons why the claim could not be processed."""
     found = [name for one in said["error"] for name in one["code"].codes()]
     is_unsaid = not found and said["outcome"].text() == "error" and said["disposition"]
     return [said["disposition"].text()] if is_unsaid else found
@@ -170,14 +176,14 @@ def _errors(said: Member) -> list[str]:
 
 
 def _answers(resource: Resource) -> list[tuple[_Said, Decided]]:
-    """What is said of each line, and of those that the payer adds."""
+    """Parse the adjudication of each billed line and of each line that the payer added."""
     items, added = list(resource.said["item"]), list(resource.said["addItem"])
     if len(items) + len(added) > ANSWERED_MAX:
         raise TOO_MANY_LINES(
-            f"{resource.said.path} answers {len(items) + len(added)}; the limit is {ANSWERED_MAX}"
+            f"{resource.said.path} has {len(items) + len(added)} items; the limit is {ANSWERED_MAX}"
         )
     notes = {one["number"].text(): one["text"].text() for one in resource.said["processNote"]}
-    # Lines in whose place the payer puts others say nothing by themselves.
+    # A line that the payer replaced with added lines carries no decision of its own.
     moved = {number.text() for one in added for number in one["itemSequence"]}
     answers = [_answer(resource, one, place, notes, moved) for place, one in enumerate(items, 1)]
     return answers + [_answer(resource, one, 0, notes, ()) for one in added]
@@ -186,8 +192,11 @@ def _answers(resource: Resource) -> list[tuple[_Said, Decided]]:
 def _answer(
     resource: Resource, item: Member, place: int, notes: Mapping[str, str], moved: Collection[str] | None
 ) -> tuple[_Said, Decided]:
-    """What is said of a line. `place` is its number where the document says none; 0 for what was not billed. `moved`
-    lines were replaced by others; None for the detail of a line."""
+    """Parse the adjudication of one line.
+
+    `place` is the default sequence number, or 0 for an added line. `moved` holds the numbers of replaced lines, and
+    is None for a detail.
+    """
     said = _said(resource, item["adjudication"])
     _review(said, item)
     parts = [*item["detail"], *item["subDetail"]]
@@ -220,14 +229,14 @@ def _answer(
 
 
 def _number(item: Member, place: int) -> int:
-    """The line's sequence in the claim."""
+    """Return the line's sequence number in the claim, or 0 for an added line."""
     if not place:
         return 0
     return next((one.whole(SEQUENCE_MAX) for name in SEQUENCES if (one := item[name])), 0) or place
 
 
 def _said(resource: Resource, adjudications: Member) -> _Said:
-    """What adjudications or totals say."""
+    """Combine a list of adjudications or totals."""
     found = _Said()
     for one in adjudications:
         category, amount = words(one["category"]), resource.sum(one["amount"])
@@ -247,14 +256,16 @@ def _said(resource: Resource, adjudications: Member) -> _Said:
 
 
 def _review(found: _Said, member: Member) -> None:
-    """What a reviewer decided, in the extension of Da Vinci PAS."""
+    """Merge the decision from the Da Vinci PAS reviewAction extension into `found`."""
     for review in member.extensions("extension-reviewAction"):
         for one in review["extension"]:
             match one["url"].text().rpartition("/")[2]:
                 case "code" | "extension-reviewActionCode":
                     action = next(iter(words(one["valueCodeableConcept"])), "")
                     if action not in ACTIONS:
-                        raise one.refuse(f"{action[:40]!r} is none of {', '.join(sorted(ACTIONS)).upper()}")
+                        raise one.refuse(
+                            f"{action[:40]!r} is not one of {', '.join(sorted(ACTIONS)).upper()}"
+                        )
                     found.decision = ACTIONS[action]
                 case "number":
                     found.number = one["valueString"].text()
@@ -263,7 +274,7 @@ def _review(found: _Said, member: Member) -> None:
 
 
 def _units(item: Member) -> Decimal | None:
-    """How much is authorised where that is not what was asked for."""
+    """Return the authorised quantity if the response modifies the requested one."""
     for detail in item.extensions("extension-itemAuthorizedDetail"):
         for one in detail.extensions("quantity"):
             return one["valueQuantity"]["value"].number()
@@ -271,7 +282,7 @@ def _units(item: Member) -> Decimal | None:
 
 
 def _numbers(item: Member) -> Iterator[str]:
-    """The numbers of an authorisation, or of a request that waits."""
+    """Yield the authorisation numbers and the reference numbers of pended requests."""
     for name in ("extension-authorizationNumber", "extension-administrationReferenceNumber"):
         for one in item.extensions(name):
             yield one["valueString"].text()

@@ -1,7 +1,4 @@
-"""A file that somebody hands in, thing by thing: what each says, or why not, and on which line it stands.
-
-One that cannot be used holds up no other.
-"""
+"""Parse an input file one resource at a time, so that an invalid resource does not block the others."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ _T = TypeVar("_T")
 
 
 class Part(NamedTuple, Generic[_T]):
-    """A resource: what it is called in the file, where it stands there, and what it says, or why it cannot be used."""
+    """One resource in a file: its display name, its JSON path, and its parsed value or error."""
 
     called: str
     place: str
@@ -26,7 +23,10 @@ class Part(NamedTuple, Generic[_T]):
 
 
 class Parts(Generic[_T]):
-    """The resources of some types in a file. Raises Refused `claims.bad_document` where there is none, `bundle.*`."""
+    """The resources of the given types in a file.
+
+    Raises Refused `claims.bad_document` if there are none, `bundle.*`.
+    """
 
     def __init__(self, raw: bytes, read: Callable[[Resource], _T], *kinds: str) -> None:
         source = Source(raw)
@@ -35,7 +35,7 @@ class Parts(Generic[_T]):
         self._raw = raw
 
     def line(self, part: Part[_T]) -> int | None:
-        """The line of a part, from 1; None where the file has no lines to count, as XML."""
+        """Return a resource's one-based line number, or None if it is unavailable, as in XML."""
         return self._lines.get(part.place)
 
     @cached_property

@@ -1,16 +1,16 @@
-"""What a payer answers to a claim by its published plan: the same, whoever works it out.
+"""Deterministic adjudication of a claim under a published benefit plan.
 
-    plan = read(raw)                                   # a version of it, from its file
-    reply = decide(plan, cover, bill, before)          # before: what `used` says of the claims of that year
+    plan = read(raw)                                   # one version of the plan
+    reply = decide(plan, cover, bill, before)          # before: `used` of the year's earlier claims
 
-A provider or a patient can ask before anything is sent. A payer sends the answer as it is, or changes it.
+A provider or patient can run it for an estimate. A payer can send the result unchanged or edit it.
 
-Of each line the patient pays, in this order: what is left of the year's deductible, the copay, a share of the rest. A
-fraction of a minor unit is dropped from the price and from what the patient pays, and the payer pays what remains: so
-the two always add up to the price. A provider who bills under a plan accepts its prices: nobody owes what is above.
+For each line the patient pays, in order: the remaining deductible, the copay, and coinsurance on the rest. The
+price and the patient's share are rounded down to a minor unit and the payer pays the remainder, so the two shares
+always add up to the price. A provider that bills under a plan accepts its prices, so there is no balance billing.
 
-What a patient paid for covered services counts for the most that anybody pays in a year, and for the deductible too
-where that is asked for. While any of it is left the patient pays all, so it is never counted for too much.
+The patient's payments for covered services count towards the out-of-pocket maximum, and towards the deductible if
+it applies to the service. The patient pays everything while any deductible remains, so it is never overcounted.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ from consilium.ledger.api import codec
 
 UNITS_MAX: Final = 10**12
 UNIT_PLACES_MAX: Final = 6
-"""Behind the point."""
+"""The maximum number of decimal places in a quantity."""
 
 
 class Used(codec.Wire, frozen=True):
-    """A service that a payer covered, and what the patient pays of it."""
+    """A covered service from an earlier claim, with the patient's share of its cost."""
 
     day: date
     service: Names
@@ -51,23 +51,23 @@ class Used(codec.Wire, frozen=True):
 
 
 class Spent:
-    """How much of a plan's limits is used up."""
+    """The accumulators for a plan's limits: out-of-pocket spending, deductible, units and dates of service."""
 
     def __init__(self, plan: Plan, before: Iterable[Used] = ()) -> None:
         self.paid: Counter[int] = Counter()
-        """What the patient paid, by year."""
+        """The patient's out-of-pocket spending, by plan year."""
         self.deductible: Counter[int] = Counter()
-        """How much of it counts for the deductible."""
+        """The spending that counts towards the deductible, by plan year."""
         self.units: defaultdict[tuple[int | None, int], Decimal] = defaultdict(Decimal)
-        """By entry of the plan, and year."""
+        """The units used, by plan entry and year."""
         self.days: defaultdict[int | None, list[date]] = defaultdict(list)
-        """By entry, when it was given."""
+        """The dates of service, by plan entry."""
         self._plan = plan
         for one in before:
             self.add(one)
 
     def add(self, one: Used) -> None:
-        """Count one more."""
+        """Add one service to the accumulators."""
         entry, year = self._plan.entry_for(one.service), self._plan.year_of(one.day)
         self.paid[year] += one.patient_pays
         if entry is None or not self._plan.services[entry].before_deductible:
@@ -77,14 +77,13 @@ class Spent:
 
 
 def covers(cover: Cover, day: date) -> bool:
-    """Whether a coverage is in force on a day of the calendar where the service is given."""
+    """Return whether the coverage is in force on a date, in the local calendar of the place of service."""
     begun = cover.first_day is None or cover.first_day <= day
     return not cover.cancelled and begun and (cover.last_day is None or day <= cover.last_day)
 
 
 def last_day_to_bill(plan: Plan, day: date) -> date:
-    """The last day on which a service of this day can be billed: the same day of a later month, or the last one of a
-    shorter month."""
+    """Return the filing deadline for a service on `day`. Adding months clamps to the end of a shorter month."""
     months = day.month - 1 + plan.bill_within.months
     year, month = day.year + months // 12, months % 12 + 1
     try:
@@ -95,7 +94,7 @@ def last_day_to_bill(plan: Plan, day: date) -> date:
 
 
 def used(bill: Bill, reply: Reply) -> tuple[Used, ...]:
-    """What an answered claim uses up. One that was voided or replaced uses up nothing: leave it out."""
+    """Return what an adjudicated claim adds to the accumulators. Callers must omit voided and replaced claims."""
     if bill.use != "claim" or reply.outcome != "granted":
         return ()
     answers = {one.number: one for one in reply.lines if not one.denied}
@@ -104,25 +103,27 @@ def used(bill: Bill, reply: Reply) -> tuple[Used, ...]:
 
 
 def patient_pays(bill: Bill, answer: Decided) -> int | None:
-    """The patient's part of a line: what the payer leaves of its price, where the answer does not say it. None where
-    that is not known."""
+    """Return the patient's share of a line: as stated, or else allowed minus paid. Return None if it is unknown."""
     if answer.patient_pays is not None:
         return answer.patient_pays
-    # Of several payers each speaks of its own part alone.
+    # With several payers, each response covers only that payer's share.
     if answer.denied or answer.allowed is None or answer.paid is None or len(bill.insurance) > 1:
         return None
     return max(answer.allowed - answer.paid, 0)
 
 
 def listed_price(entry: Service | None, units: Decimal) -> int | None:
-    """The plan's price of some units, if it has one. It is never nothing, or to accept it would be a denial."""
+    """Return the plan's price for a quantity, or None.
+
+    It is at least 1, because an allowed amount of 0 is a denial.
+    """
     if entry is None or entry.price_per_unit is None:
         return None
     return max(_times(entry.price_per_unit, units), 1)
 
 
 def day_of(bill: Bill, line: Line) -> date | None:
-    """When a service was given; the first day of several."""
+    """Return a line's first date of service, falling back to its last date and then to the claim's date."""
     return line.first_day or line.last_day or bill.written
 
 
@@ -137,12 +138,14 @@ def decide(
     handed_in: date | None = None,
     reviewed: bool = False,
 ) -> Reply:
-    """The payer's answer, by the version of its plan that held on the days of the services.
+    """Adjudicate a claim under the plan version that applied on its dates of service.
 
-    `earlier` are the answers of the payers before this one. `evidence` is the kind of the fact on which the claim
-    rests, such as `claims.confirmed`. `handed_in` is the day on which the ledger had the claim; without it, the day
-    that the claim bears counts. `reviewed`: the payer has looked at the request, and grants what needs its
-    authorisation.
+    Args:
+        before: The services on the patient's earlier claims.
+        earlier: The previous payers' responses.
+        evidence: The kind of attestation that supports the claim, such as `claims.confirmed`.
+        handed_in: The day on which the ledger received the claim. Defaults to the claim's own date.
+        reviewed: Whether the payer has reviewed the request and approves services that need authorisation.
     """
     fault = _fault(plan, bill)
     if fault is not None:
@@ -157,11 +160,11 @@ def decide(
     return _reply(plan, bill, cover, "pended" if waits else "granted", lines)
 
 
-# --- a claim as a whole ---------------------------------------------------------------------------------------------
+# --- the whole claim --------------------------------------------------------------------------------------------------
 
 
 def _fault(plan: Plan, bill: Bill) -> Reason | None:
-    """Why a claim cannot be judged by this plan, if it cannot."""
+    """Return the reason why the claim cannot be adjudicated under this plan, or None."""
     days = [day_of(bill, line) for line in bill.lines]
     known = [day for day in days if day is not None]
     faults = {
@@ -204,12 +207,12 @@ def _reply(
     )
 
 
-# --- a line ---------------------------------------------------------------------------------------------------------
+# --- one line ---------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class _Case:
-    """A claim that can be judged. `spent` grows with each line."""
+    """The adjudication of one valid claim. `spent` is updated after each line."""
 
     plan: Plan
     cover: Cover
@@ -221,7 +224,7 @@ class _Case:
     reviewed: bool
 
     def answer(self, line: Line) -> Decided:
-        """What the payer says of a line."""
+        """Adjudicate one line."""
         place = self.plan.entry_for(line.service)
         entry = None if place is None else self.plan.services[place]
         before = [one for reply in self.earlier for one in reply.lines if one.number == line.number]
@@ -239,7 +242,7 @@ class _Case:
         return answer
 
     def _shared(self, line: Line, entry: Service, place: int | None, price: int, room: int) -> Decided:
-        """How payer and patient share a price, of which earlier payers left `room`."""
+        """Split a line's price between payer and patient. `room` is the part that previous payers left unpaid."""
         units = min(line.units, self._units_left(line, entry, place))
         covered = _part(price, units, line.units)
         patient, parts = self._patient_pays(line, entry, covered, units)
@@ -262,8 +265,10 @@ class _Case:
         )
 
     def _price(self, line: Line, entry: Service | None, before: Sequence[Decided]) -> int:
-        """What a line may cost: no more than is billed, by the plan, or than the payers before this one accepted. Who
-        asks without a sum is told the plan's."""
+        """Return the allowed amount: the lowest of the charge, the plan's price and previous payers' allowed amounts.
+
+        A request without amounts gets the plan's price.
+        """
         listed = listed_price(entry, line.units)
         billed = None if listed is not None and not self.bill.currency else line.net
         accepted = [one.allowed for one in before if one.allowed and not one.denied]
@@ -271,14 +276,14 @@ class _Case:
 
     @property
     def _is_request(self) -> bool:
-        """Whether it asks for an authorisation."""
+        """Whether this is a prior authorisation request."""
         return self.bill.use != "claim"
 
     def _day(self, line: Line) -> date:
         return day_of(self.bill, line) or self.plan.from_day
 
     def _denial(self, line: Line, entry: Service) -> Reason | None:
-        """Why the payer does not pay for a service that its plan covers."""
+        """Return the reason to deny a service that the plan covers, or None."""
         bill, cover = self.bill, self.cover
         day = self._day(line)
         last = line.last_day or day
@@ -299,14 +304,14 @@ class _Case:
         return None
 
     def _limit(self, line: Line, entry: Service, place: int | None) -> Reason | None:
-        """The limit that is reached, if one is."""
+        """Return the frequency or yearly limit that the line exceeds, or None."""
         day, days = self._day(line), self.spent.days[place]
         if entry.once_in_days and any(abs((one - day).days) < entry.once_in_days for one in days):
             return reasons.TOO_SOON
         return reasons.USED_UP if self._units_left(line, entry, place) <= 0 else None
 
     def _units_left(self, line: Line, entry: Service, place: int | None) -> Decimal:
-        """Of the year's units, or all of the line's where the plan has no limit."""
+        """Return the units that remain this year, or the line's own units if the plan has no limit."""
         if entry.units_a_year is None:
             return line.units
         return entry.units_a_year - self.spent.units[place, self.plan.year_of(self._day(line))]
@@ -314,7 +319,7 @@ class _Case:
     def _patient_pays(
         self, line: Line, entry: Service, covered: int, units: Decimal
     ) -> tuple[int, dict[Reason, bool]]:
-        """The patient's part of what is covered, and what it is made of."""
+        """Return the patient's share of the covered amount, and which cost-sharing reasons apply."""
         plan, year = self.plan, self.plan.year_of(self._day(line))
         left = 0 if entry.before_deductible else max(plan.deductible - self.spent.deductible[year], 0)
         deductible = min(covered, left)
@@ -347,7 +352,7 @@ def _denied(line: Line, reason: Reason, price: int) -> Decided:
 
 
 def _used(bill: Bill, line: Line, day: date, answer: Decided) -> Used:
-    """What a line uses up. What it costs beyond the units that were covered counts for nothing."""
+    """Return what a line adds to the accumulators, excluding the cost of units that were not covered."""
     price = answer.allowed or 0
     units = line.units if answer.units is None else min(answer.units, line.units)
     beyond = price - _part(price, units, line.units)
@@ -364,5 +369,5 @@ def _times(price: int, units: Decimal) -> int:
 
 
 def _part(price: int, units: Decimal, of: Decimal) -> int:
-    """What some of a line's units cost."""
+    """Prorate a line's price for some of its units."""
     return int(price * Fraction(units) / Fraction(of)) if _is_amount(of) else price

@@ -1,11 +1,11 @@
-"""A claim that somebody keeps for years: as the ledger had it at last, with its sealed texts and what opens them.
+"""Long-term archives of claims: the final ledger state, the encrypted documents and their key.
 
-    copy = await keep(session, view, claim)                  # as its provider, payer or patient, once it is over
-    receipt = await proof(session, claim)                    # after the ledger let go of the claim, or before
-    known = checked(copy, receipt, genesis)                  # offline, whenever somebody doubts it
+    copy = await keep(session, view, claim)                  # as provider, payer or patient, once it is closed
+    receipt = await proof(session, claim)                    # before or after the claim is cleared
+    known = checked(copy, receipt, genesis)                  # offline, at any time
 
-Nodes have the texts for 400 days after a claim's last change. What stays on the ledger is a short receipt, which proves
-that a copy is what stood there, to the byte.
+Nodes keep the documents for 400 days after a claim's last change. A short settlement record then remains on the
+ledger, and proves that a copy is byte-for-byte authentic.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 
 class Copy(codec.Wire, frozen=True):
-    """The file. `key` opens the texts, which are as nodes had them."""
+    """The archive file. It holds the documents as the nodes stored them, and `key` decrypts them."""
 
     claim: codec.Bytes16
     state: Claim
@@ -41,7 +41,7 @@ class Copy(codec.Wire, frozen=True):
 
 
 class Known(NamedTuple):
-    """What a copy says, and how the claim ended."""
+    """The verified and decrypted content of an archive, with the claim's final state."""
 
     state: Claim
     bill: BillText
@@ -50,7 +50,7 @@ class Known(NamedTuple):
 
 
 async def keep(session: Session, view: View, claim: bytes) -> bytes:
-    """A copy of a claim as it is now. Raises Refused `claims.unknown`, `letters.*`."""
+    """Return an archive of the claim's current state. Raises Refused `claims.unknown`, `letters.*`."""
     state = await session.state(CLAIMS, claim)
     if state is None:
         raise UNKNOWN(claim.hex())
@@ -68,14 +68,16 @@ async def keep(session: Session, view: View, claim: bytes) -> bytes:
 
 
 async def proof(session: Session, claim: bytes) -> bytes:
-    """A receipt of what the ledger says of a claim: all of it, or what stays."""
+    """Return a state receipt for the claim, or for its settlement record if it has been cleared."""
     stands = await session.state(CLAIMS, claim) is not None
     return await session.rpc.state_receipt((CLAIMS if stands else SETTLED).key(claim))
 
 
 def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> Known:
-    """What a copy says, if the ledger had exactly that: with the genesis document alone. Raises Refused
-    `claims.other_copy`, `codec.*`, `receipt.*`."""
+    """Verify an archive against a receipt, using only the genesis document, and decrypt it.
+
+    Raises Refused `claims.other_copy`, `codec.*`, `receipt.*`.
+    """
     kept, proved = codec.decode(copy, Copy, COPY_BYTES_MAX), verify_receipt(receipt, genesis)
     wanted = {
         CLAIMS.key(kept.claim): codec.encode(kept.state),
@@ -84,12 +86,12 @@ def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> Known:
         ),
     }
     if proved.key not in wanted:
-        raise OTHER_COPY("the receipt is of something else")
+        raise OTHER_COPY("the receipt is not for this claim")
     if proved.value != wanted[proved.key]:
         raise OTHER_COPY("the claim changed after the copy was made, or the copy was changed")
     texts = ((kept.text, kept.state.text), (kept.reply, kept.state.reply), (kept.appeal, kept.state.appeal))
     if any((None if text is None else letter_digest(text)) != digest for text, digest in texts):
-        raise OTHER_COPY("a text is not the one that the claim names")
+        raise OTHER_COPY("a document does not match its digest in the claim")
     return Known(
         kept.state,
         _opened(kept.key, kept.text[private_data.HINT_BYTES :], BillText),
@@ -102,4 +104,4 @@ def _opened(key: bytes, text: bytes, kind: type[_W]) -> _W:
     try:
         return private_data.unseal(key, text, kind)
     except Refused as refusal:
-        raise OTHER_COPY(f"its key does not open it: {refusal.words}") from None
+        raise OTHER_COPY(f"the copy's key does not decrypt it: {refusal.words}") from None

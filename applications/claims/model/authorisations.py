@@ -1,8 +1,7 @@
-"""What an authorisation is about: of each service how many units, on which days.
+"""Derive the services, units and dates that a prior authorisation covers from the request and the response.
 
-Claim and answer say it together. A payer that leaves out the units authorises as many as were asked for, one that
-leaves out the days of a line means those of all, and one that leaves out the lines authorises all of them. The ledger
-counts whole units: one that was begun counts.
+If the response omits the units, the requested units apply. If it omits a line's dates, the overall dates apply. If
+it omits the lines, all are authorised. The ledger counts whole units, so fractions are rounded up.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from consilium.applications.claims.model.documents import Bill, Decided, Names, 
 
 
 class Service(NamedTuple):
-    """One that is authorised. Its place among all of them is how the ledger counts it."""
+    """An authorised service. The ledger identifies it by its index in the list of authorised services."""
 
     names: Names
     units: int
@@ -24,7 +23,7 @@ class Service(NamedTuple):
 
 
 def services(bill: Bill, reply: Reply) -> list[Service]:
-    """The services that a payer authorised, in the order of its answer."""
+    """Return the authorised services in the order of the payer's response."""
     if reply.outcome != "granted":
         return []
     asked = {line.number: line for line in bill.lines}
@@ -38,7 +37,7 @@ def services(bill: Bill, reply: Reply) -> list[Service]:
 
 
 def granted(bill: Bill, reply: Reply) -> list[Decided]:
-    """What a payer says of each service that it authorised, in the same order."""
+    """Return the payer's decision for each authorised service, in the same order as `services`."""
     asked = {line.number for line in bill.lines}
     lines = reply.lines or [Decided(number=line.number) for line in bill.lines]
     return [one for one in lines if one.number in asked and not one.denied]

@@ -1,15 +1,15 @@
-"""A coverage's card, and what a patient shows of it at a counter.
+"""Member cards and the keys that are derived from them.
 
-    secret ──┬── look ──────── where the coverage stands, version by version, and what it says
-             ├── its scalar ── with a provider's point: where that provider's claims stand, and what they say
-             └── slip keys ─── the patient's word
+    secret ──┬── look ──────── locates and decrypts each version of the coverage
+             ├── its scalar ── with a provider's point: locates and decrypts that provider's claims
+             └── slip keys ─── sign the patient's service confirmations
 
-Payer and patient have the secret, and find the claims of every provider. A provider is shown `look`, and reads the
-coverage with it. There stands the card's own point, which with the provider's secret leads to that provider's claims,
-and to no other's. So neither a provider nor anybody else who saw what is shown can read the claims of others, tell
-which of them are about the same person, or speak for the patient.
+The payer and the patient know the secret and can find every provider's claims. A provider is shown only `look`,
+with which it reads the coverage. The coverage holds the card's public point, which combines with the provider's
+secret to reach only that provider's claims. Knowing `look` therefore does not allow anyone to read other providers'
+claims, link them to one person, or sign for the patient.
 
-People have both as codes of 28 letters (`formats/secret_codes.py`), which differ in the first bit.
+Both values are written as 28-character codes (`formats/secret_codes.py`), and their first bit tells them apart.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from consilium.ledger.api import SigningKey, Tag
 LINK: Final = "consilium:coverage/"
 
 _WHOLE: Final = 0x80
-"""In the first byte of a secret, and of nothing that is shown."""
+"""The bit that is set in the first byte of a card's secret and clear in its provider-facing code."""
 
 _LOOK: Final = Tag("consilium/claims/look/1")
 _SCALAR: Final = Tag("consilium/claims/card-scalar/1")
@@ -45,31 +45,36 @@ _CLAIM_TEXT: Final = Tag("consilium/claims/claim-text/1")
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Shown:
-    """What a patient shows. `payer` is who answers for it, `look` what payers and providers know a coverage by."""
+    """The part of a member card that a patient shows to providers: the payer, and `look`, which identifies the
+    coverage.
+    """
 
     payer: bytes
     look: bytes
 
     def place(self, version: int) -> bytes:
-        """Where a version of the coverage stands, from 0 (16 bytes)."""
+        """Return the 16-byte name under which a version of the coverage is stored. Versions start at 0."""
         return _PLACE.digest(self.look, version.to_bytes(8, "big"))[:SECRET_BYTES]
 
     def reading_key(self, version: int) -> SigningKey:
-        """With it nodes give out what that version says."""
+        """Return the key that authorises fetching a version of the coverage from the nodes."""
         return SigningKey(_READING.digest(self.look, version.to_bytes(8, "big")))
 
     @property
     def text_key(self) -> bytes:
-        """Under which all versions are sealed (32 bytes)."""
+        """The 32-byte key that encrypts all versions of the coverage."""
         return _TEXT.digest(self.look)
 
     @property
     def code(self) -> str:
-        """As people read and type it."""
+        """The provider-facing code, as a person reads and types it."""
         return secret_codes.write(secret_codes.COVERAGE, self.look)
 
     def to(self, provider: Wallet, point: bytes) -> View:
-        """What a provider has of it, by the card's `point`. Raises Refused `sealing.bad_point`."""
+        """Derive a provider's view from its wallet and the card's public `point`.
+
+        Raises Refused `sealing.bad_point`.
+        """
         return _view(self, group.multiply(provider.point_secret, point), provider.point)
 
     def __repr__(self) -> str:
@@ -78,67 +83,73 @@ class Shown:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class View(Shown):
-    """What one provider has of a card: its claims follow from `own`, and from the provider's `point`."""
+    """One provider's view of a card. Its claims' ids and keys derive from the shared secret `own` and its `point`."""
 
     own: bytes
     point: bytes
 
     def name(self, number: int) -> bytes:
-        """How this provider names its claim of that number, from 0 (16 bytes)."""
+        """Return the 16-byte name of this provider's claim with the given zero-based number."""
         return _CLAIM.digest(self.own, number.to_bytes(8, "big"))[:SECRET_BYTES]
 
     def claim(self, number: int) -> bytes:
-        """The id of that claim (16 bytes)."""
+        """Return the 16-byte ledger id of the claim with the given number."""
         return claim_of(self.point, self.name(number))
 
     def claim_reading_key(self, claim: bytes) -> SigningKey:
-        """With it nodes give out what a claim and its answer say, to the patient too."""
+        """Return the key that authorises fetching a claim and its response from the nodes.
+
+        The patient can derive it too.
+        """
         return SigningKey(_READING.digest(self.own, claim))
 
     def claim_text_key(self, claim: bytes) -> bytes:
-        """Under which all texts of a claim are sealed (32 bytes)."""
+        """Return the 32-byte key that encrypts all of a claim's documents."""
         return _CLAIM_TEXT.digest(self.own, claim)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Card:
-    """All of it. `payer` is who answers for it."""
+    """A complete member card: the payer's id and the secret that only the payer and the patient know."""
 
     payer: bytes
     secret: bytes
 
     @property
     def shown(self) -> Shown:
-        """What the patient shows."""
+        """The part of the card that the patient shows to providers."""
         return Shown(self.payer, self.look)
 
     @property
     def look(self) -> bytes:
-        """By what all know it who have seen it (16 bytes)."""
+        """The 16-byte value by which payers and providers identify the coverage."""
         first, *others = _LOOK.digest(self.secret)[:SECRET_BYTES]
         return bytes([first & ~_WHOLE, *others])
 
     @property
     def point(self) -> bytes:
-        """Stands in the coverage, for providers (32 bytes)."""
+        """The card's 32-byte public point, which the coverage publishes to providers."""
         return group.multiply_base(self._scalar)
 
     @property
     def code(self) -> str:
-        """As the patient reads and types it, and shows it to nobody."""
+        """The patient's private code, which must not be shown to anyone."""
         return secret_codes.write(secret_codes.COVERAGE, self.secret)
 
     def at(self, provider_point: bytes) -> View:
-        """What a provider has of it, by its public point on the ledger. Raises Refused `sealing.bad_point`."""
+        """Derive a provider's view from its public point on the ledger. Raises Refused `sealing.bad_point`."""
         return _view(self.shown, group.multiply(self._scalar, provider_point), provider_point)
 
     def slip_key(self, provider: bytes, day: date, number: int) -> SigningKey:
-        """With it the patient confirms what a provider did on a day; only the payer can tell whose it is."""
+        """Return the key with which the patient confirms a provider's service on a day.
+
+        Only the payer can link it to them.
+        """
         said = provider + day.toordinal().to_bytes(4, "big") + number.to_bytes(4, "big")
         return SigningKey(_SLIP.digest(self.secret, said))
 
     def moving_key(self, to: bytes) -> SigningKey:
-        """With it the patient asks the payer to tell another one (an institution's id) what it knows."""
+        """Return the key with which the patient requests a transfer of their history to the payer `to`."""
         return SigningKey(_MOVING.digest(self.secret, to))
 
     @property
@@ -150,22 +161,24 @@ class Card:
 
 
 def new(payer: bytes) -> Card:
-    """A card that nobody has, of a payer (16 bytes)."""
+    """Generate a random member card for the payer with this 16-byte id."""
     first, *others = random(SECRET_BYTES)
     return Card(payer, bytes([first | _WHOLE, *others]))
 
 
 def read(text: str) -> bytes:
-    """What a code says that somebody typed, or the link of a picture: the secret of a card, or what is shown of one
-    (16 bytes). Its payer the ledger knows. Raises Refused `claims.bad_code`."""
+    """Parse a typed code or scanned link into 16 bytes: a card's secret or its provider-facing part.
+
+    The payer must be looked up on the ledger. Raises Refused `claims.bad_code`.
+    """
     kind, secret = secret_codes.read(text, BAD_CODE)
     if kind != secret_codes.COVERAGE:
-        raise BAD_CODE("it is the code of something else, perhaps of a prescription")
+        raise BAD_CODE("the code is for something else, such as a prescription")
     return secret
 
 
 def is_whole(secret: bytes) -> bool:
-    """Whether a code is the patient's own, and not what is shown."""
+    """Return whether a code is the patient's private code and not the provider-facing one."""
     return bool(secret[0] & _WHOLE)
 
 

@@ -1,8 +1,8 @@
-"""What the parties know of a claim, whichever system wrote it: plain, and with the document as it came beside it.
+"""A system-independent model of coverages, claims, responses and payments. Each value keeps its original document.
 
-A *name* is how others may call a thing: `system|value` of an identifier, or `Claim|c01-claim2` by which a document
-refers to a resource. Two are the same thing where they share a name. Sums are whole minor units of one currency. Days
-are days on the calendar where the service was given.
+A *name* identifies a resource: `system|value` for an identifier, or a reference such as `Claim|c01-claim2`. Two
+values denote the same resource if they share a name. Amounts are integer minor units of one currency. Dates are
+local to the place of service.
 """
 
 from __future__ import annotations
@@ -17,13 +17,16 @@ from consilium.applications.claims.contract import LINES_MAX, How, Use
 from consilium.ledger.api import codec
 
 DOCUMENT_BYTES_MAX: Final = 1024 * 1024 - 64 * 1024
-"""Of one claim or answer, with all that it refers to: what it says, and the rest of its sealed text, fit together."""
+"""The size limit for a claim or response with its references.
+
+It leaves room for the parsed data in the same payload.
+"""
 WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 32
 PARTS_MAX: Final = 10_000
-"""Claims of one payment."""
+"""The maximum number of claims in one payment."""
 TRANSFER_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Of a document that lists so many. No sealed text has it whole: each provider is told its own part."""
+"""The size limit for a remittance file. It is never stored whole as private data: each provider gets only its part."""
 
 Word = Annotated[str, msgspec.Meta(max_length=WORD_CHARS_MAX)]
 Names = Annotated[tuple[Word, ...], msgspec.Meta(max_length=NAMES_MAX)]
@@ -34,8 +37,10 @@ Currency = Annotated[str, msgspec.Meta(max_length=3)]
 
 
 class Cover(codec.Wire, frozen=True, kw_only=True):
-    """A coverage: for whom a payer answers, from the first day to the last, both included. Without a last day it goes
-    on. `order` is 1 for who pays first. One that was cancelled covers no day."""
+    """A patient's coverage with a payer. Both dates are inclusive, and no last day means open-ended.
+
+    `order` is 1 for the primary payer. A cancelled coverage is not in force on any day.
+    """
 
     document: Document
     names: Names
@@ -46,49 +51,55 @@ class Cover(codec.Wire, frozen=True, kw_only=True):
     order: Annotated[int, msgspec.Meta(ge=0, le=99)] = 0
     cancelled: bool = False
     plan: Names = ()
-    """What the payer calls its terms: `Coverage.class` of type plan, or its policy."""
+    """The payer's names for the plan: `Coverage.class` of type plan, or else the contract."""
 
 
 class Line(codec.Wire, frozen=True, kw_only=True):
-    """One service of a claim. `number` is its sequence there; `net` what is asked for all `units` of it. Where it was
-    given on one day, that is the first and the last."""
+    """One service line of a claim. `number` is its sequence number and `net` is the charge for all `units`.
+
+    For a service on a single day, the first and last day are equal.
+    """
 
     number: Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
     service: Names
     called: Word = ""
-    """For people."""
+    """The service's display name."""
     modifiers: Names = ()
     first_day: date | None = None
     last_day: date | None = None
     units: Decimal = Decimal(1)
     net: Sum
     price: Decimal | None = None
-    """Of one unit, with all factors: minor units, which may have fractions. None where the document does not say it."""
+    """The unit price after all factors, in possibly fractional minor units. None if the document omits it."""
     details: Annotated[tuple[Line, ...], msgspec.Meta(max_length=LINES_MAX)] = ()
-    """What it consists of, if the document says that."""
+    """The line's components, if the document lists them."""
 
 
 class Insurance(codec.Wire, frozen=True, kw_only=True):
-    """A coverage that a claim names, in the order of payers; `is_this` is the one that this claim is for. `answer` is
-    what the document calls that payer's answer, if it has one."""
+    """One of a claim's coverages, in payer order.
+
+    `is_this` marks the focal one, and `answer` names its payer's response.
+    """
 
     coverage: Names
     is_this: bool
     authorisations: Names = ()
-    """Numbers of authorisations, as the payer gave them."""
+    """The prior authorisation numbers that the payer issued."""
     answer: Names = ()
 
 
 class Related(codec.Wire, frozen=True, kw_only=True):
-    """An earlier claim whose place this one takes; `how` is None where the document does not say."""
+    """The earlier claim that this one corrects. `how` is None if the document does not say in which way."""
 
     claim: Names
     how: How | None
 
 
 class Bill(codec.Wire, frozen=True, kw_only=True):
-    """A claim as its provider wrote it: for money, or for an authorisation (`use`). `numbers` are its identifiers, each
-    of which serves for one claim."""
+    """A provider's claim for payment or prior authorisation (`use`).
+
+    Each of its `numbers` may identify only one claim.
+    """
 
     document: Document
     names: Names
@@ -107,8 +118,10 @@ class Bill(codec.Wire, frozen=True, kw_only=True):
 
 
 class Decided(codec.Wire, frozen=True, kw_only=True):
-    """What a payer says of one line, or of something that it adds (`number` 0). None where it does not say a sum:
-    `allowed` is what it accepts as the price, `paid` its own part."""
+    """A payer's adjudication of one line, or of a line that it added (`number` 0).
+
+    `allowed` is the allowed amount and `paid` is the payer's share. An amount that is not stated is None.
+    """
 
     number: Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
     submitted: Sum | None = None
@@ -117,19 +130,21 @@ class Decided(codec.Wire, frozen=True, kw_only=True):
     patient_pays: Sum | None = None
     denied: bool = False
     reasons: Names = ()
-    """Codes of reasons, or texts in their place."""
+    """Reason codes, or free text if there is no code."""
     units: Decimal | None = None
-    """Those that it authorises; None for as many as were asked for."""
+    """The authorised units, or None for as many as were requested."""
     first_day: date | None = None
     last_day: date | None = None
     authorisation: Word = ""
-    """Days and number of this line alone, where lines have their own."""
+    """The authorisation number, if the line has its own. The dates above likewise apply only to this line."""
     details: Annotated[tuple[Decided, ...], msgspec.Meta(max_length=LINES_MAX)] = ()
 
 
 class Reply(codec.Wire, frozen=True, kw_only=True):
-    """A payer's answer to a claim. `failed` could not be processed, `pended` waits for something. A total that the
-    document does not say is what the lines add up to; None where they do not say it either."""
+    """A payer's response to a claim. `failed` means that it could not be processed, and `pended` that it is undecided.
+
+    A total that the document omits is the sum of the lines, or None if they omit it too.
+    """
 
     document: Document
     names: Names
@@ -144,24 +159,26 @@ class Reply(codec.Wire, frozen=True, kw_only=True):
     submitted: Sum | None = None
     allowed: Sum | None = None
     paid: Sum | None = None
-    """The benefit: what the payer owes."""
+    """The benefit, which is the amount that the payer owes."""
     payment: Sum | None = None
-    """What the document says that it will transfer."""
+    """The amount that the payer says it will transfer."""
     adjustment: Sum = 0
-    """By how much that is less than the benefit, for a reason that has nothing to do with this claim."""
+    """The amount by which the payment is less than the benefit, for reasons unrelated to this claim."""
     reasons: Names = ()
-    """For all of it; a line has its own."""
+    """The reasons that apply to the whole claim. Each line has its own."""
     number: Word = ""
-    """Of an authorisation."""
+    """The prior authorisation number."""
     first_day: date | None = None
     last_day: date | None = None
-    """On which what is authorised may be given."""
+    """The end of the period in which the authorised services may be given."""
     cancelled: bool = False
 
 
 class Paid(codec.Wire, frozen=True, kw_only=True):
-    """A part of a payment: for a claim, or for something else (no names). Less than nothing is taken back. `answer` is
-    what the document calls the payer's answer to the claim."""
+    """One line of a remittance. `claim` is empty if it is not for a claim, and a negative amount is a recoupment.
+
+    `answer` names the payer's response to the claim.
+    """
 
     claim: Names
     payee: Names = ()
@@ -170,7 +187,7 @@ class Paid(codec.Wire, frozen=True, kw_only=True):
 
 
 class Remittance(codec.Wire, frozen=True, kw_only=True):
-    """What a payer transfers at one time, and for what."""
+    """A payer's single transfer, itemised by claim."""
 
     document: Transfer
     names: Names
@@ -180,17 +197,19 @@ class Remittance(codec.Wire, frozen=True, kw_only=True):
     total: Sum
     parts: Annotated[tuple[Paid, ...], msgspec.Meta(max_length=PARTS_MAX)]
     noticed: Sum | None = None
-    """What a notice to whoever was paid says, where the document has one."""
+    """The amount in the PaymentNotice to the payee, if the document has one."""
     cancelled: bool = False
 
 
 def same(some: Names, others: Names) -> bool:
-    """Whether two name one thing."""
+    """Return whether two sets of names share a name and so denote the same resource."""
     return not frozenset(some).isdisjoint(others)
 
 
 def differ(some: Names, others: Names) -> bool:
-    """Whether two certainly name different things: by numbers of one system. The ids of resources say nothing: each
-    server has its own."""
+    """Return whether two sets of names certainly denote different resources, by identifiers in the same system.
+
+    Resource ids are ignored because each server assigns its own.
+    """
     systems = [{name.rpartition("|")[0] for name in names if ":" in name} - {""} for names in (some, others)]
     return bool(systems[0] & systems[1]) and not same(some, others)

@@ -1,10 +1,10 @@
-"""A claim in words for the patient whom it is about, who may never have seen one.
+"""Explain a claim in plain language to a patient who may never have seen one.
 
     for paragraph in told(bill, state, reply, time_ms, provider="Hill Clinic", payer="North Health Plan"):
         print(paragraph)
 
-`state` is what the ledger says of the claim, `reply` its newest answer. What nobody has said is not guessed: the answer
-of another system may leave open what the patient pays.
+`state` is the claim's ledger state and `reply` is the latest response. Missing amounts are never guessed: a
+response from another system may not state what the patient pays.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from consilium.applications.claims.model.reasons import REASONS
 from consilium.formats import money
 
 SERVICES_MAX: Final = 3
-"""That a line of a list names."""
+"""The maximum number of services that a one-line summary names."""
 _MONTHS: Final = (
     "January",
     "February",
@@ -50,13 +50,16 @@ def told(
     payer: str,
     zone: tzinfo = UTC,
 ) -> tuple[str, ...]:
-    """All of a claim, in paragraphs: what was billed, what the payer pays and why not more, what the patient pays, and
-    what comes next. `provider` and `payer` are their names for people, and the patient's clocks are `zone`'s."""
+    """Return paragraphs that explain what was billed, what the payer and the patient pay and why, and what happens
+    next.
+
+    `provider` and `payer` are display names, and `zone` is the patient's time zone.
+    """
     return tuple(_Story(bill, state, reply, time_ms, provider, payer, zone).paragraphs())
 
 
 def summary(bill: Bill, state: Claim, reply: Reply | None, time_ms: int, *, zone: tzinfo = UTC) -> str:
-    """A claim in one line, for whoever reads the list."""
+    """Summarise a claim's services, total and status in one line."""
     services = list(dict.fromkeys(called(line) for line in bill.lines))
     more = f" and {len(services) - SERVICES_MAX} more" if len(services) > SERVICES_MAX else ""
     story = _Story(bill, state, reply, time_ms, "", "", zone)
@@ -64,24 +67,24 @@ def summary(bill: Bill, state: Claim, reply: Reply | None, time_ms: int, *, zone
 
 
 def called(line: Line) -> str:
-    """What a service is called: in words, or else by its code."""
+    """Return a service's display name, or else its code."""
     return line.called or next((name.rpartition("|")[2] for name in line.service), "a service")
 
 
 def explained(reason: str) -> str:
-    """A reason in a sentence; what another system says stands as it is."""
+    """Explain a reason code in a sentence. A reason from another system is quoted unchanged."""
     known = REASONS.get(reason)
     return f"The reason given is: {reason.rpartition('|')[2].rstrip('.')}." if known is None else known.says
 
 
 def day_in_words(day: date) -> str:
-    """`2 March 2026`."""
+    """Format a date as `2 March 2026`."""
     return f"{day.day} {_MONTHS[day.month - 1]} {day.year}"
 
 
 @dataclass(frozen=True, slots=True)
 class _Story:
-    """A claim, and who reads of it when."""
+    """Builds the explanation of one claim at a given time."""
 
     bill: Bill
     state: Claim
@@ -92,16 +95,16 @@ class _Story:
     zone: tzinfo
 
     def sum(self, units: int) -> str:
-        """`96.00 USD`."""
+        """Format minor units as `96.00 USD`."""
         return f"{money.written(units, money.digits_of(self.bill.currency))} {self.bill.currency}"
 
     @property
     def is_request(self) -> bool:
-        """Whether it asks for an authorisation."""
+        """Whether this is a prior authorisation request."""
         return self.state.use != "claim"
 
     def patient_pays(self) -> int | None:
-        """In all; None where the answer leaves it open."""
+        """Return the patient's total share, or None if the response does not determine it."""
         parts = [patient_pays(self.bill, one) for one in self.reply.lines] if self.reply else []
         known = [one for one in parts if one is not None]
         return sum(known) if parts and len(known) == len(parts) else None
@@ -109,12 +112,12 @@ class _Story:
     # --- in one line --------------------------------------------------------------------------------------------------
 
     def became(self) -> str:
-        """What became of it, in a few words."""
+        """Describe the claim's status in a few words."""
         match self.state.state:
             case "replaced" | "resent":
-                return "another claim took its place"
+                return "replaced by another claim"
             case "voided":
-                return "taken back"
+                return "voided"
             case _ if self.state.appealed is not None:
                 return f"appealed, {self._due(self.state.appealed)}"
             case "open" | "pended":
@@ -128,21 +131,21 @@ class _Story:
             case reached:
                 paid = None if self.reply is None else self.reply.paid
                 patient = self.patient_pays()
-                rest = "" if patient is None else f", {self.sum(patient)} left to the patient"
+                rest = "" if patient is None else f", {self.sum(patient)} for the patient to pay"
                 return f"{reached}{'' if paid is None else f' {self.sum(paid)}'}{rest}"
 
     def _due(self, by_ms: int) -> str:
         return f"answer {'overdue since' if self.time_ms >= by_ms else 'due by'} {self._moment(by_ms)}"
 
     def _moment(self, time_ms: int) -> str:
-        """A day; with the time where hours count."""
+        """Format a date, with the time of day for an urgent request."""
         moment = datetime.fromtimestamp(time_ms / 1000, self.zone)
         return day_in_words(moment.date()) + (f", {moment:%H:%M %Z}" if self.state.use == "urgent" else "")
 
     # --- in full ------------------------------------------------------------------------------------------------------
 
     def paragraphs(self) -> Iterator[str]:
-        """See `told`."""
+        """Yield the paragraphs that `told` returns."""
         yield self._asked()
         is_over = self.state.state in ("replaced", "resent", "voided")
         answers = {one.number: one for one in self.reply.lines} if self.reply and not is_over else {}
@@ -166,7 +169,7 @@ class _Story:
         )
 
     def _line(self, line: Line, answer: Decided | None) -> str:
-        """A service, and what the answer says of it."""
+        """Describe a service and the payer's decision on it."""
         day = day_of(self.bill, line)
         on = "" if day is None else f" on {day_in_words(day)}"
         said = [f"{called(line)}{on}: {self.sum(line.net)}."]
@@ -191,11 +194,11 @@ class _Story:
         return [self._named(explained(one)) for one in names]
 
     def _remedies(self, names: Names) -> list[str]:
-        """What can be done against reasons."""
+        """Return the advice for each reason that has any."""
         return [self._named(REASONS[one].remedy) for one in names if one in REASONS and REASONS[one].remedy]
 
     def _named(self, text: str) -> str:
-        """A sentence with the names of who is meant."""
+        """Replace "the payer" and "the provider" in a sentence with their names."""
         names = {"payer": self.payer, "provider": self.provider}
         return _PARTY.sub(lambda found: names[found[1]], text)
 
@@ -205,7 +208,7 @@ class _Story:
             case "replaced" | "resent":
                 yield f"{provider} has sent another claim in place of this one, which no longer counts."
             case "voided":
-                yield f"{provider} has taken this claim back: nobody has to pay it."
+                yield f"{provider} has cancelled this claim. There is nothing to pay for it."
             case "open":
                 yield self._deadline(self.state.answer_by)
             case "pended":
@@ -235,12 +238,12 @@ class _Story:
         return f"{self.payer} had to answer by {self._moment(by_ms)}, and has not. You can ask it why."
 
     def _in_general(self) -> list[str]:
-        """Reasons that are about no single service."""
+        """Return the explanations of the reasons that apply to the whole claim."""
         names = () if self.reply is None else self.reply.reasons
         return [*self._why(names), *self._remedies(names)]
 
     def _decided(self, reply: Reply) -> str:
-        """What was granted or denied, in all."""
+        """Describe the overall decision."""
         if not self.is_request:
             return " ".join([*self._in_general(), *self._totals(reply)])
         if self.state.state == "denied":
@@ -256,16 +259,16 @@ class _Story:
             yield f"The answer does not say what is left for you to pay: ask {self.provider}."
         elif patient:
             yield (
-                f"You pay {self.provider} {self.sum(patient)} in all, less what you or another insurer have paid "
-                "already."
+                f"You pay {self.provider} {self.sum(patient)} in total, less anything that you or another "
+                "insurer have already paid."
             )
         else:
             yield "You pay nothing."
 
     def _validity(self, reply: Reply) -> Iterator[str]:
         if reply.number:
-            yield f"The number of the authorisation is {reply.number}."
+            yield f"The authorisation number is {reply.number}."
         if reply.first_day is not None:
-            yield f"You can have the treatment from {day_in_words(reply.first_day)} on."
+            yield f"You can have the treatment from {day_in_words(reply.first_day)}."
         if reply.last_day is not None:
             yield f"The last day for it is {day_in_words(reply.last_day)}."

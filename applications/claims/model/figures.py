@@ -1,16 +1,17 @@
-"""A payer's figures on authorisations for a year: how often it agreed, how long that took, and where it said nothing.
+"""A payer's yearly prior authorisation metrics: approval rates, turnaround times and missed deadlines.
 
-    found = await figures(session, payer, 2026)         # the payer itself, or anybody who has a node
+    found = await figures(session, payer, 2026)         # any member can compute them
     raw = to_csv(found)                                 # or `to_json`
-    await differing(session, raw)                       # what a file that somebody published says otherwise
+    await differing(session, raw)                       # how a published file differs from the ledger
 
-Payers in the United States publish these by the end of March. They follow from the ledger's events alone, which say
-when a request came and when it was answered. The same blocks make the same file on every node: a file names them.
+Payers in the United States publish these by the end of March. They are computed only from ledger events, which
+record when each request was made and decided. A file names its blocks, and those blocks yield the same file on
+every node.
 
-A request counts for the year in which it was sent (UTC), with all that became of it in those blocks. What it is about
-is sealed: drugs, which the rule leaves out, count here too.
+A request belongs to the year (UTC) in which it was submitted, with all later outcomes in those blocks. The
+requested service is encrypted, so requests for drugs are included although the rule excludes them.
 
-Source: 42 CFR 422.122(c), as 89 FR 8976 has it.
+Source: 42 CFR 422.122(c), as published in 89 FR 8976.
 """
 
 from __future__ import annotations
@@ -40,8 +41,11 @@ Kind = Literal["standard", "urgent"]
 
 @dataclass(slots=True)
 class Request:
-    """A request for an authorisation. `ended` is the first word of the payer or the provider that ended it, unless that
-    is still to come; an answer that an appeal turned round was `won`."""
+    """The history of one prior authorisation request.
+
+    `ended` is the first status that closed it, or None if it is still open. `won` means that an appeal overturned a
+    denial.
+    """
 
     kind: Kind
     sent_ms: int
@@ -52,16 +56,16 @@ class Request:
 
     @property
     def is_decided(self) -> bool:
-        """Whether the payer agreed or denied."""
+        """Whether the payer approved or denied the request."""
         return self.ended in ("denied", "granted")
 
     def is_over(self, time_ms: int) -> bool:
-        """Whether the payer's time was over then."""
+        """Return whether the payer's deadline had passed at `time_ms`."""
         return time_ms >= self.sent_ms + ANSWER_MS[self.kind]
 
 
 class Figure(NamedTuple):
-    """Of how many requests something is true. `rules` are the paragraphs of the rule that ask for it."""
+    """A metric that counts the requests for which `holds` is true. `rules` cites the paragraphs that require it."""
 
     name: str
     holds: Callable[[Request, int], bool]
@@ -84,12 +88,15 @@ FIGURES: Final = (
     Figure("could not be processed", lambda one, _: one.ended == "failed"),
     Figure("taken back before an answer", lambda one, _: one.ended in ("replaced", "voided")),
 )
-"""The first two and the last four are each about other requests, and together about all."""
+"""All metrics. The first two and the last four partition the requests. Published files contain these names."""
 TIMES: Final = {"standard": "(c)(8)", "urgent": "(c)(9)"}
 
 
 class Row(msgspec.Struct, frozen=True):
-    """A figure: of `of` requests it holds for `count`. `hours` is a time from request to answer, of so many answers."""
+    """One reported metric: `count` out of `of` requests.
+
+    For a turnaround time, `hours` is taken over `count` decisions.
+    """
 
     requests: str
     figure: str
@@ -101,7 +108,7 @@ class Row(msgspec.Struct, frozen=True):
 
 
 class Figures(NamedTuple):
-    """What the blocks from the first of a year to `last` say of a payer; `until_ms` is the time of the last one."""
+    """A payer's metrics from the first block of a year up to block `last`, whose time is `until_ms`."""
 
     network: str
     chain_id: bytes
@@ -114,8 +121,10 @@ class Figures(NamedTuple):
 
 
 async def figures(session: Session, payer: bytes, year: int, last: int | None = None) -> Figures:
-    """A payer's figures, from the blocks up to `last`, or up to the newest. Raises Refused `claims.year_unknown` where
-    the node has not all of them, `identity.unknown`."""
+    """Compute a payer's metrics for a year from the blocks up to `last`, by default the latest.
+
+    Raises Refused `claims.year_unknown` if the node lacks some of the blocks, and `identity.unknown`.
+    """
     await session.identity_of(payer)
     begins_ms, ends_ms = (
         round(datetime(one, 1, 1, tzinfo=UTC).timestamp() * 1000) for one in (year, year + 1)
@@ -130,20 +139,22 @@ async def figures(session: Session, payer: bytes, year: int, last: int | None = 
         raise YEAR_UNKNOWN(f"{year} has not begun on this network")
     base = int((status.get("sync") or {}).get("base_height", 0))
     if base and await _time_ms(session, base + 1) >= begins_ms:
-        raise YEAR_UNKNOWN(f"this node's chain begins with block {base + 1}: ask one that has {year} whole")
+        raise YEAR_UNKNOWN(
+            f"this node's chain begins with block {base + 1}: use a node that has all of {year}"
+        )
     first = await _first_from(session, begins_ms, base + 1 if base else 0, last)
     requests: dict[bytes, Request] = {}
     async for item in events_of(session.rpc, (CHANGED.name,), payer, Cursor(first, -1)):
         if item.cursor.height > last:
             break
-        if item.event.subjects[-1] == payer:  # it may be a provider too
+        if item.event.subjects[-1] == payer:  # the payer may also be a provider
             note(requests, item.event, ends_ms)
     rows = tuple(rows_of(requests.values(), until_ms))
     return Figures(session.genesis.network, session.chain_id, payer, year, first, last, until_ms, rows)
 
 
 def note(requests: dict[bytes, Request], event: Event, ends_ms: int) -> None:
-    """Take in what an event tells of a request that was sent before the year's end."""
+    """Apply a `claims.changed` event to the requests that were submitted before the end of the year."""
     told = codec.decode(event.data, Changed, EVENT_BYTES_MAX)
     if told.use == "claim":
         return
@@ -163,7 +174,7 @@ def note(requests: dict[bytes, Request], event: Event, ends_ms: int) -> None:
 
 
 def rows_of(requests: Iterable[Request], until_ms: int) -> Iterable[Row]:
-    """All figures, of standard and urgent requests, and of all."""
+    """Yield every metric for standard requests, urgent requests and both together."""
     every = list(requests)
     for name in ("standard", "urgent", "all"):
         some = [one for one in every if name in (one.kind, "all")]
@@ -186,8 +197,10 @@ def rows_of(requests: Iterable[Request], until_ms: int) -> Iterable[Row]:
 
 
 def made_from(found: Figures) -> dict[str, Any]:
-    """What a file says that it was made from. Ids have their scheme before them: of digits alone, a spreadsheet would
-    make a number."""
+    """Return the provenance fields of a metrics file.
+
+    Ids have a prefix so that spreadsheets do not read them as numbers.
+    """
     return {
         "payer": did_of_identity(found.chain_id, found.payer),
         "year": found.year,
@@ -199,26 +212,28 @@ def made_from(found: Figures) -> dict[str, Any]:
 
 
 def to_csv(found: Figures) -> bytes:
-    """One row a figure (RFC 4180, UTF-8), each with what it was made from. Nothing in it is a formula."""
+    """Return the metrics as CSV (RFC 4180, UTF-8), with the provenance on each row. No cell is a formula."""
     about = made_from(found)
     rows = ((*astuple(row), *about.values()) for row in found.rows)
     return csv_writer.write([(*Row.__struct_fields__, *about), *rows])
 
 
 def to_json(found: Figures) -> bytes:
-    """An object with what it was made from, and `figures`, a list."""
+    """Return the metrics as a JSON object with the provenance fields and a `figures` list."""
     rows = [{name: _plain(one) for name, one in asdict(row).items() if one is not None} for row in found.rows]
     return json.dumps({**made_from(found), "figures": rows}, indent=1).encode() + b"\n"
 
 
 async def differing(session: Session, raw: bytes) -> list[str]:
-    """What a published file says otherwise than the blocks that it names, a sentence each. Raises Refused
-    `claims.bad_figures`, and as `figures`, `did.*`."""
+    """Compare a published file with the blocks that it names, and describe each difference.
+
+    Raises Refused `claims.bad_figures`, `did.*`, and the errors of `figures`.
+    """
     about, published = _read(raw)
     try:
         payer, year, last = about["payer"], int(about["year"]), int(about["last_block"])
     except (KeyError, ValueError) as error:
-        raise BAD_FIGURES(f"it does not say from what it was made: {error}") from None
+        raise BAD_FIGURES(f"its payer, year or last block is missing or invalid: {error}") from None
     who = parse_subject(payer, session.chain_id)
     if not isinstance(who, bytes) or year not in YEARS or last < 0:
         raise BAD_FIGURES(f"{payer}, {year}, block {last}")
@@ -232,7 +247,7 @@ async def differing(session: Session, raw: bytes) -> list[str]:
     for place in dict.fromkeys((*right, *published)):
         wanted, given = right.get(place), published.get(place)
         if wanted is None or given is None:
-            told.append(f"{', '.join(place)}: {'it is no figure of these' if wanted is None else 'missing'}")
+            told.append(f"{', '.join(place)}: {'unknown figure' if wanted is None else 'missing'}")
             continue
         told += [
             f"{', '.join(place)}: {name} is {given.get(name) or 'missing'}, and should be {value or 'empty'}"
@@ -242,7 +257,7 @@ async def differing(session: Session, raw: bytes) -> list[str]:
     return told
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 async def _time_ms(session: Session, height: int) -> int:
@@ -250,7 +265,7 @@ async def _time_ms(session: Session, height: int) -> int:
 
 
 async def _first_from(session: Session, time_ms: int, low: int, high: int) -> int:
-    """The first block of that time or later, of which there is one between these."""
+    """Return the first block at or after `time_ms`, which must lie between the two heights."""
     while low < high:
         middle = (low + high) // 2
         if await _time_ms(session, middle) < time_ms:
@@ -269,7 +284,7 @@ def _texts(values: Mapping[str, object]) -> dict[str, str]:
 
 
 def _same(one: str, other: str) -> bool:
-    """Spreadsheets write 50 for 50.0."""
+    """Compare two cells as text or as numbers, because spreadsheets write 50 for 50.0."""
     try:
         return one == other or Decimal(one) == Decimal(other)
     except ArithmeticError:
@@ -277,7 +292,7 @@ def _same(one: str, other: str) -> bool:
 
 
 def _read(raw: bytes) -> tuple[dict[str, str], dict[tuple[str, str], dict[str, str]]]:
-    """What a file says that it was made from, and its figures."""
+    """Parse a metrics file into its provenance fields and its rows."""
     try:
         text = text_files.decode(raw)
         if text.lstrip().startswith("{"):

@@ -1,4 +1,4 @@
-"""On which line of a JSON text a value stands: people correct a file where they see it."""
+"""Find the line number of each value in a JSON text, so that errors can point to it."""
 
 from __future__ import annotations
 
@@ -10,15 +10,17 @@ _TOKEN: Final = re.compile(r'(?P<text>"(?:[^"\\]|\\.)*+")(?P<colon>\s*:)?|[{}\[\
 
 
 def lines_of(text: str) -> dict[str, int]:
-    """The line of every value, from 1, by its place, such as `entry[2].resource`. Where values stand a line each, they
-    are `[0]`, `[1]` and so on. Nothing for what is no JSON, as XML."""
+    """Map each value's path, such as `entry[2].resource`, to its one-based line number.
+
+    Top-level values in NDJSON have the paths `[0]`, `[1]` and so on. The result is empty if the text is not JSON.
+    """
     if text.lstrip()[:1] not in ("{", "["):
         return {}
     found: dict[str, int] = {}
     around: list[str] = []
-    """The places of the objects and lists in which something stands."""
+    """The paths of the enclosing objects and arrays."""
     inner: list[str | int] = []
-    """In each the last member's name, or the number of the item."""
+    """For each of them, the current key or index."""
     line, values = 1, 0
     for token in _TOKEN.finditer(text):
         begin = token[0][0]

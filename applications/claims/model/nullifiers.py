@@ -1,15 +1,17 @@
-"""The marks of a billed line: numbers that provider, patient, service and day decide, and only the provider can make.
+"""Nullifiers (marks) for claim lines: values that depend on provider, patient, service and date, and detect
+duplicates.
 
-What a line is about is hashed to a point `P` of the group, and the mark is a hash of `a · P`, where `a` is the secret
-behind the provider's public point on the ledger. A proof shows that `a` was used. So a provider has no second mark for
-another payer; and nobody else can try out which service a mark stands for.
+The line's content is hashed to a group point `P`. The nullifier is a hash of `a · P`, where `a` is the secret
+behind the provider's public point on the ledger, and a proof shows that `a` was used. A provider therefore cannot
+make a second nullifier for another payer, and no other party can guess the service by trying candidates.
 
-Documents name one service by several codes. Each has a mark of its own, and one that is known is enough: who adds a
-code, or leaves one out, bills the same line. Modifiers count as they are, for they tell services apart.
+A document can give several codes for one service. Each code has its own nullifier and one match is enough, so
+adding or removing a code does not hide a duplicate. Modifiers are included unchanged because they distinguish
+services.
 
-Two lines of one claim that are alike in all that counts are told apart by their number among these.
+Otherwise identical lines in one claim are distinguished by their ordinal among themselves.
 
-Source: this is a verifiable random function as RFC 9381 describes them, with the project's own hash to the group.
+Source: this is a verifiable random function as described in RFC 9381, with the project's own hash-to-group.
 """
 
 from __future__ import annotations
@@ -32,15 +34,17 @@ _MARK: Final = Tag("consilium/claims/mark/1")
 
 
 class Proof(codec.Wire, frozen=True):
-    """`a · P`, and that it was made with the provider's secret."""
+    """The point `a · P` and the proof that it was computed with the provider's secret."""
 
     power: codec.Bytes32
     proof: codec.Bytes64
 
 
 def marked(wallet: Wallet, chain_id: bytes, person: bytes, bill: Bill) -> tuple[Proof, ...]:
-    """The marks of a claim's lines with their proofs, as its provider. `person` is the patient (16 bytes). Raises
-    Refused `claims.too_many_lines`."""
+    """Compute the nullifier proofs for a claim's lines, as its provider. `person` is the patient's 16-byte id.
+
+    Raises Refused `claims.too_many_lines`.
+    """
     every, found = _said(chain_id, person, bill), []
     if len(every) > MARKS_MAX:
         raise TOO_MANY_LINES(f"its services have {len(every)} codes; the limit is {MARKS_MAX}")
@@ -55,14 +59,14 @@ def marked(wallet: Wallet, chain_id: bytes, person: bytes, bill: Bill) -> tuple[
 
 
 def mark_of(proof: Proof) -> bytes:
-    """What stands on the ledger (16 bytes)."""
+    """Return the 16-byte nullifier that is stored on the ledger."""
     return _MARK.digest(proof.power)[:ID_BYTES]
 
 
 def are_sound(
     proofs: Sequence[Proof], provider_point: bytes, chain_id: bytes, person: bytes, bill: Bill
 ) -> bool:
-    """Whether these are the marks of the claim's lines, made by the provider with this public point."""
+    """Verify that the provider with this public point made these proofs for the claim's lines."""
     said = _said(chain_id, person, bill)
     if len(said) != len(proofs):
         return False
@@ -78,7 +82,7 @@ def are_sound(
 
 
 def _said(chain_id: bytes, person: bytes, bill: Bill) -> list[bytes]:
-    """What each line is about, as bytes: once for each code of its service."""
+    """Encode the nullifier input for each service code of each line."""
     before: Counter[tuple[object, ...]] = Counter()
     found = []
     for line in bill.lines:

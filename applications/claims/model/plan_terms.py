@@ -1,10 +1,11 @@
-"""What a payer covers, as a file that a person writes and reviews, and everybody reads alike.
+"""Benefit plans: a JSON format that people can write and review, and that every party interprets identically.
 
-A plan is never changed: a newer version takes its place from a day on. So a service is judged by the version that held
-on its day, by whoever asks and whenever. Of several entries that are about a service, the most exact one counts, and
-not the first: an entry that is added takes nothing from the others.
+A plan is immutable, and a newer version supersedes it from a given date. A service is therefore always adjudicated
+under the version that applied on its date. If several entries match a service, the most specific one wins
+regardless of order, so adding an entry does not shadow the others.
 
-What cannot be meant is refused with its line: a plan that says less than its author believes costs patients money.
+Mistakes are rejected with their line number, because a plan that covers less than its author intended costs
+patients money.
 """
 
 from __future__ import annotations
@@ -27,49 +28,52 @@ from consilium.formats import money, read_json
 from consilium.ledger.api import Refused, codec
 
 FORM: Final = 1
-"""The newest form of such a file that this program reads."""
+"""The latest plan format version that this release can read."""
 SERVICES_MAX: Final = 10_000
 CODES_MAX: Final = 10_000
 DEPTH_MAX: Final = 8
 VALUES_MAX: Final = 500_000
 
 Sum = Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
-"""In minor units; people write `120.50`."""
+"""An amount in minor units. The plan file writes it as `120.50`."""
 Count = Annotated[int, msgspec.Meta(ge=1, le=100_000)]
 Title = Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
 Fact = Annotated[str, msgspec.Meta(max_length=64, pattern=r"^[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*\Z")]
 
 
 class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """So long after a day. The last day belongs to it."""
+    """A length of time after a date. The last day is included."""
 
     months: Annotated[int, msgspec.Meta(ge=0, le=120)] = 0
     days: Annotated[int, msgspec.Meta(ge=0, le=3_660)] = 0
 
 
 class Service(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Some services, and what holds for them."""
+    """A plan entry: a group of services and the benefit rules for them."""
 
     title: Title
-    """For patients: `Visits to a doctor`."""
+    """The name that patients see, such as `Visits to a doctor`."""
     pays_percent: Annotated[int, msgspec.Meta(ge=0, le=100)]
-    """What the payer pays of what is left after deductible and copay. 0: it does not cover them."""
+    """The percentage that the payer pays after the deductible and copay. 0 means not covered."""
     codes: Annotated[tuple[Word, ...], msgspec.Meta(max_length=CODES_MAX)] = ()
-    """`system|code`, `system|beginning*` or `system|*`. None: all services that no other entry is about."""
+    """Patterns of the form `system|code`, `system|prefix*` or `system|*`.
+
+    If empty, the entry covers all other services.
+    """
     price_per_unit: Sum | None = None
-    """The most that one unit may cost."""
+    """The maximum allowed amount for one unit."""
     copay_per_unit: Sum = 0
     copay_per_line: Sum = 0
-    """What the patient pays first, for each unit, or once for a line of a claim."""
+    """The fixed amount that the patient pays first, either for each unit or once for each claim line."""
     units_a_year: Count | None = None
     once_in_days: Count | None = None
-    """Two of these services are so many days apart at least."""
+    """The minimum number of days between two of these services."""
     authorisation: bool = False
-    """Whether the payer has to agree before."""
+    """Whether prior authorisation is required."""
     evidence: Annotated[tuple[Fact, ...], msgspec.Meta(max_length=16)] = ()
-    """Kinds of facts, of which one must show that the service was given."""
+    """The kinds of attestation, one of which must show that the service was given."""
     before_deductible: bool = False
-    """Whether the payer pays although the deductible is not used up."""
+    """Whether the service is exempt from the deductible."""
 
 
 class Plan(
@@ -80,26 +84,28 @@ class Plan(
     dict=True,
     rename={"from_day": "from"},
 ):
-    """A version of a plan."""
+    """One version of a benefit plan."""
 
     form: Annotated[int, msgspec.Meta(ge=1)]
     name: Title
     version: Annotated[int, msgspec.Meta(ge=1, le=2**31)]
     from_day: date
-    """Of services; those before it are judged by an earlier version."""
+    """The first date of service to which this version applies."""
     currency: Annotated[str, msgspec.Meta(pattern=r"^[A-Z]{3}\Z")]
     services: Annotated[tuple[Service, ...], msgspec.Meta(min_length=1, max_length=SERVICES_MAX)]
     deductible: Sum = 0
-    """What a patient pays in a year before the payer pays anything."""
+    """The amount that a patient pays each year before the payer pays anything."""
     patient_pays_at_most: Sum | None = None
-    """In a year, for what the plan covers."""
+    """The yearly out-of-pocket maximum for covered services."""
     year_begins: Annotated[str, msgspec.Meta(pattern=r"^(0[1-9]|1[0-2])-(0[1-9]|1[0-9]|2[0-8])\Z")] = "01-01"
     bill_within: Period = Period(months=12)
-    """Until when after a service the provider can send the claim."""
+    """The filing deadline, counted from the date of service."""
 
     def entry_for(self, service: Names) -> int | None:
-        """Which entry of `services` holds for one that has these names: the most exact, and of equals the first. None
-        where the plan does not speak of it."""
+        """Return the index of the most specific entry that matches the service's codes, or None.
+
+        The first wins a tie.
+        """
         exact = [self._codes[name] for name in service if name in self._codes]
         if exact:
             return min(exact)
@@ -112,7 +118,7 @@ class Plan(
         return min(begun)[1] if begun else self._others
 
     def year_of(self, day: date) -> int:
-        """The year to which the plan counts a day."""
+        """Return the plan year that contains a date."""
         return day.year if f"{day:%m-%d}" >= self.year_begins else day.year - 1
 
     @cached_property
@@ -121,7 +127,7 @@ class Plan(
 
     @cached_property
     def _beginnings(self) -> dict[str, tuple[int, int]]:
-        """By how codes begin: by how much less than nothing they are exact, and the entry."""
+        """Map each code prefix to its negated length and its entry, so that `min` picks the longest prefix."""
         begun = {code[:-1]: place for code, place in self._codes.items() if code.endswith("*")}
         return {name: (-len(name.rpartition("|")[2]), place) for name, place in begun.items()}
 
@@ -131,15 +137,15 @@ class Plan(
 
 
 def version_for(plans: Sequence[Plan], day: date) -> Plan | None:
-    """Of the versions of a plan the one that holds for a service on this day."""
+    """Return the plan version that applies to a service on this date, or None."""
     begun = [one for one in plans if one.from_day <= day]
     return max(begun, key=lambda one: (one.from_day, one.version), default=None)
 
 
 # --- reading --------------------------------------------------------------------------------------------------------
 
-_SUM: Final = "a sum such as 120.50"
-_COUNT: Final = "a whole number from 1 on"
+_SUM: Final = "an amount such as 120.50"
+_COUNT: Final = "a whole number of at least 1"
 _TRUTH: Final = "true or false"
 _WRITE: Final = {
     "": 'a plan: {"form": 1, "name": …}',
@@ -152,22 +158,22 @@ _WRITE: Final = {
     "currency": "three capital letters such as USD",
     "days": "a whole number up to 3660",
     "deductible": _SUM,
-    "evidence": 'a list of kinds of facts such as ["claims.confirmed"]',
+    "evidence": 'a list of attestation kinds such as ["claims.confirmed"]',
     "form": f"{FORM}",
     "from": "a day such as 2026-01-01",
     "months": "a whole number up to 120",
-    "name": "what the plan is called, up to 200 characters",
+    "name": "the plan's name, up to 200 characters",
     "once_in_days": _COUNT,
     "patient_pays_at_most": _SUM,
     "pays_percent": "a whole number from 0 to 100",
     "price_per_unit": _SUM,
     "services": 'a list of {"title": …, "codes": […], "pays_percent": …}',
-    "title": "what patients call these services, up to 200 characters",
+    "title": "the name that patients see, up to 200 characters",
     "units_a_year": _COUNT,
     "version": _COUNT,
     "year_begins": "a month and a day such as 07-01, up to 28",
 }
-"""Each word of a plan, and what to write behind it."""
+"""The expected value for each key of a plan, for error messages."""
 _SUMS: Final = frozenset(word for word, write in _WRITE.items() if write is _SUM)
 _COVERS: Final = (
     "price_per_unit",
@@ -179,14 +185,14 @@ _COVERS: Final = (
     "evidence",
     "before_deductible",
 )
-"""What is said of services that the payer pays for."""
+"""The keys that make sense only for covered services."""
 _FAULT: Final = re.compile(
     r"(?:Object missing required field `(?P<missing>\w+)`)?.*?(?: - at `\$(?P<place>.*)`)?"
 )
 
 
 def read(raw: bytes) -> Plan:
-    """Raises Refused `claims.bad_plan`, with the line, and what to write there."""
+    """Parse and validate a plan file. Raises Refused `claims.bad_plan` with the line number and the expected value."""
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise BAD_PLAN(f"{len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
     try:
@@ -197,7 +203,7 @@ def read(raw: bytes) -> Plan:
 
 
 class _File:
-    """A file, and where things stand in it. A place is written `.services[2].codes`."""
+    """A plan file that maps JSON paths, such as `.services[2].codes`, to line numbers for errors."""
 
     def __init__(self, text: str, value: Any) -> None:
         self._text = text
@@ -206,7 +212,7 @@ class _File:
     def plan(self) -> Plan:
         value = self._value
         if isinstance(value, dict) and isinstance(value.get("form"), int) and value["form"] > FORM:
-            raise self.refuse(".form", f"this program reads form {FORM}: update it")
+            raise self.refuse(".form", f"this release reads only form {FORM}: upgrade it")
         digits = money.digits_of(str(value.get("currency"))) if isinstance(value, dict) else 0
         try:
             plan = msgspec.convert(self._known(value, Plan, "", digits), Plan)
@@ -216,11 +222,11 @@ class _File:
         return plan
 
     def refuse(self, place: str, reason: str) -> Exception:
-        """That what stands at a place cannot be meant, to be raised."""
+        """Return the error for an invalid value at a path, for the caller to raise."""
         return BAD_PLAN(f"line {self._line(place)}{place and ', '}{place.removeprefix('.')}: {reason}")
 
     def _known(self, value: Any, kind: type[msgspec.Struct], place: str, digits: int) -> Any:
-        """An object whose words are all known, with its sums in minor units."""
+        """Check that an object has only known keys, and convert its amounts to minor units."""
         if not isinstance(value, dict):
             return value
         words = [one.encode_name for one in msgspec.structs.fields(kind)]
@@ -229,8 +235,10 @@ class _File:
             here = f"{place}.{word}"
             if word not in words:
                 near = get_close_matches(word, words, 1)
-                instead = f"did you mean {near[0]}?" if near else f"known are {', '.join(sorted(words))}"
-                raise self.refuse(here, f"no such word; {instead}")
+                instead = (
+                    f"did you mean {near[0]}?" if near else f"the known keys are {', '.join(sorted(words))}"
+                )
+                raise self.refuse(here, f"unknown key; {instead}")
             if word in _SUMS:
                 read[word] = self._sum(one, here, digits)
             elif word == "services" and isinstance(one, list):
@@ -245,13 +253,13 @@ class _File:
             units = money.minor_units(value if isinstance(value, Decimal) else str(value), digits)
         except Refused as refusal:
             such = money.written(12_050, digits)
-            raise self.refuse(place, f"{refusal.words}; write a sum such as {such}") from None
+            raise self.refuse(place, f"{refusal.words}; write an amount such as {such}") from None
         if units < 0:
-            raise self.refuse(place, "less than nothing; write what is paid")
+            raise self.refuse(place, "the amount is negative; write zero or more")
         return units
 
     def _explained(self, fault: str) -> Exception:
-        """What msgspec found, as its author understands it."""
+        """Translate a msgspec validation error into a message for the plan's author."""
         found = _FAULT.fullmatch(fault)
         place, missing = (found["place"] or "", found["missing"]) if found else ("", None)
         if missing:
@@ -260,11 +268,11 @@ class _File:
         return self.refuse(place, f"write {_WRITE[word]}")
 
     def _require_sense(self, plan: Plan) -> None:
-        """Raises Refused `claims.bad_plan` for a contradiction."""
+        """Raise Refused `claims.bad_plan` if the plan contradicts itself."""
         if plan.patient_pays_at_most is not None and plan.patient_pays_at_most < plan.deductible:
             raise self.refuse(".patient_pays_at_most", "less than the deductible; lower that, or raise this")
         if plan.bill_within == Period():
-            raise self.refuse(".bill_within", f"no time at all; write {_WRITE['bill_within']}")
+            raise self.refuse(".bill_within", f"the period is zero; write {_WRITE['bill_within']}")
         seen: dict[str, str] = {}
         for number, one in enumerate(plan.services):
             place = f".services[{number}]"
@@ -281,7 +289,7 @@ class _File:
         if code in seen:
             about = "this code" if code else "all services that no other entry names"
             raise self.refuse(
-                place, f"line {self._line(seen[code])} is about {about} already; keep one of the two"
+                place, f"line {self._line(seen[code])} already covers {about}; keep one of the two"
             )
         seen[code] = place
 
@@ -298,7 +306,7 @@ class _File:
             )
 
     def _line(self, place: str) -> int:
-        """The line on which something stands, from 1."""
+        """Return the one-based line number of a path."""
         return self._lines.get(place.removeprefix("."), 1)
 
     @cached_property

@@ -1,9 +1,9 @@
-"""What the chain never sees: the texts behind a coverage, a claim, its answer, an appeal and a payment.
+"""The encrypted off-chain documents for coverages, claims, responses, appeals and payments.
 
-A claim's texts are sealed under a key that provider, payer and patient have by the coverage's card. Before the text of
-a claim lies a *hint*, sealed to the payer alone: which of its coverages it is.
+A claim's documents are encrypted under a key that the provider, payer and patient derive from the member card. The
+claim is prefixed with a *hint*, encrypted for the payer only, that identifies the coverage.
 
-A payer signs its answer, so that a provider can show it to the payer after that one.
+A payer signs its response so that the provider can present it to the next payer.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ REASON_CHARS_MAX: Final = 10_000
 HINT_BYTES: Final = 16 + boxes.BOX_OVERHEAD_BYTES
 KEY_BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
 LENGTHS: Final = tuple(length - 256 for length in (4 * 1024, 8 * 1024, *texts.LENGTHS[1:]))
-"""Of sealed texts, with room for what lies before them."""
+"""The padded lengths of encrypted documents, leaving room for their prefix."""
 
 _COVER: Final = Tag("consilium/claims/cover/1")
 _BILL: Final = Tag("consilium/claims/bill/1")
@@ -39,18 +39,21 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 
 class CoverText(codec.Wire, frozen=True):
-    """A version of a coverage. `person` stands for the patient in the marks of lines, the same for every payer; `point`
-    is the card's, by which each provider finds its own claims."""
+    """One version of a coverage.
+
+    `person` identifies the patient in nullifiers and is the same for every payer. `point` is the card's public
+    point, with which each provider finds its own claims.
+    """
 
     person: codec.Bytes16
     cover: Cover
     plan: codec.Bytes32 | None
-    """The published document that says what is paid, by its digest."""
+    """The digest of the published benefit plan."""
     point: codec.Bytes32
 
 
 class SignedReply(codec.Wire, frozen=True):
-    """An answer to a claim, signed by a key of the payer."""
+    """A response to a claim, signed with one of the payer's keys."""
 
     claim: codec.Bytes16
     reply: Reply
@@ -59,7 +62,7 @@ class SignedReply(codec.Wire, frozen=True):
 
 
 class BillText(codec.Wire, frozen=True):
-    """A claim, the proofs of its lines' marks, what payers before this one answered, and on what evidence it rests."""
+    """A claim with its nullifier proofs, the previous payers' responses and its evidence."""
 
     bill: Bill
     proofs: Annotated[tuple[Proof, ...], msgspec.Meta(max_length=MARKS_MAX)]
@@ -68,14 +71,16 @@ class BillText(codec.Wire, frozen=True):
 
 
 class AppealText(codec.Wire, frozen=True):
-    """Why a provider disagrees."""
+    """A provider's grounds for an appeal."""
 
     reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
 
 
 class PaymentText(codec.Wire, frozen=True):
-    """The sums of a payment to one provider, in the order in which the ledger names its claims. It says nothing of what
-    the same transfer has for other providers."""
+    """The remittance for one provider, in the ledger's order of claims.
+
+    It omits other providers' parts of the transfer.
+    """
 
     remittance: Remittance
 
@@ -90,7 +95,7 @@ KINDS: Final[dict[type[codec.Wire], Tag]] = {
 
 
 def seal(key: bytes, text: codec.Wire, hint: bytes = b"") -> bytes:
-    """Seal one of these texts. Raises Refused `claims.too_long`."""
+    """Encrypt a document and prefix it with `hint`. Raises Refused `claims.too_long`."""
 
     try:
         return hint + texts.seal(key, text, KINDS[type(text)], LENGTHS)
@@ -99,7 +104,10 @@ def seal(key: bytes, text: codec.Wire, hint: bytes = b"") -> bytes:
 
 
 def unseal(key: bytes, sealed: bytes, kind: type[_W]) -> _W:
-    """What `seal` sealed, without its hint. Raises Refused `claims.unreadable`, `codec.newer_version`."""
+    """Decrypt the output of `seal` after its hint is removed.
+
+    Raises Refused `claims.unreadable`, `codec.newer_version`.
+    """
 
     try:
         return texts.unseal(key, sealed, kind, KINDS[kind])
@@ -108,13 +116,15 @@ def unseal(key: bytes, sealed: bytes, kind: type[_W]) -> _W:
 
 
 def hint(payer_key: bytes, look: bytes) -> bytes:
-    """Which of its coverages a claim belongs to, for the payer with this X25519 key alone."""
+    """Encrypt a claim's coverage identifier for the payer with this X25519 key."""
     return boxes.seal_to(payer_key, look)
 
 
 def hinted(wallet: Wallet, sealed: bytes) -> tuple[bytes, bytes]:
-    """The coverage of a claim, as its payer, and the sealed text without the hint. Raises Refused
-    `claims.unreadable`."""
+    """Decrypt a claim's hint as its payer, and return it with the remaining ciphertext.
+
+    Raises Refused `claims.unreadable`.
+    """
     try:
         return boxes.open_sealed(wallet.encryption, sealed[:HINT_BYTES]), sealed[HINT_BYTES:]
     except Refused as refusal:
@@ -122,28 +132,31 @@ def hinted(wallet: Wallet, sealed: bytes) -> tuple[bytes, bytes]:
 
 
 def seal_for(readers: Sequence[bytes], text: codec.Wire) -> bytes:
-    """Seal one of these texts to the owners of two X25519 keys. Raises Refused `claims.too_long`."""
+    """Encrypt a document for the owners of two X25519 keys. Raises Refused `claims.too_long`."""
     key = random(boxes.CIPHER_KEY_BYTES)
     return seal(key, text, b"".join(boxes.seal_to(reader, key) for reader in readers))
 
 
 def unseal_for(wallet: Wallet, sealed: bytes, kind: type[_W]) -> _W:
-    """What `seal_for` sealed, as one of its readers. Raises Refused `claims.unreadable`, `codec.newer_version`."""
+    """Decrypt the output of `seal_for` as one of its readers.
+
+    Raises Refused `claims.unreadable`, `codec.newer_version`.
+    """
     for start in (0, KEY_BOX_BYTES):
         with suppress(Refused):
             key = boxes.open_sealed(wallet.encryption, sealed[start : start + KEY_BOX_BYTES])
             return unseal(key, sealed[2 * KEY_BOX_BYTES :], kind)
-    raise UNREADABLE("it is sealed to others")
+    raise UNREADABLE("it is encrypted for other recipients")
 
 
 def signed(wallet: Wallet, chain_id: bytes, claim: bytes, reply: Reply) -> SignedReply:
-    """An answer, signed by the payer."""
+    """Sign a response to a claim, as the payer."""
     digest = _digest(chain_id, claim, reply)
     return SignedReply(claim, reply, wallet.signing.public, wallet.signing.sign(digest))
 
 
 def is_signed(answer: SignedReply, chain_id: bytes) -> bool:
-    """Whether the signature is good. Whose key it is, the ledger says."""
+    """Return whether the signature is valid. The caller must check on the ledger who owns the key."""
     return verify(answer.key, _digest(chain_id, answer.claim, answer.reply), answer.signature)
 
 

@@ -1,6 +1,6 @@
-"""Why a payer pays less than was billed, or nothing: a code, and what it means in plain words, for whoever reads it.
+"""Reason codes for denials and reductions, each with a plain-language explanation.
 
-Whoever is at fault pays. A patient does not owe what the provider sent too late, or did not ask the payer about.
+The party at fault bears the cost. The patient owes nothing if the provider filed late or did not get authorisation.
 """
 
 from __future__ import annotations
@@ -11,8 +11,10 @@ SYSTEM: Final = "urn:consilium:claims"
 
 
 class Reason(NamedTuple):
-    """`patient_owes`: where a service is denied for it, the patient owes its price. `remedy` is what can be done
-    against that."""
+    """A reason code with its explanation (`says`) and advice (`remedy`).
+
+    `patient_owes` is True if the patient must pay for a service that is denied for this reason.
+    """
 
     code: str
     says: str
@@ -21,19 +23,19 @@ class Reason(NamedTuple):
 
     @property
     def name(self) -> str:
-        """As answers have it."""
+        """The code as `system|code`, as it appears in responses."""
         return f"{SYSTEM}|{self.code}"
 
 
-# --- a service is denied --------------------------------------------------------------------------------------------
+# --- denials ----------------------------------------------------------------------------------------------------------
 
 ANOTHER_PAYER: Final = Reason(
     "another-payer", "The coverage is with another payer.", "The provider can send the claim to that payer."
 )
 ANOTHER_PERSON: Final = Reason(
     "another-person",
-    "The coverage is for somebody else.",
-    "The provider can compare the card, and send the claim again.",
+    "The coverage is for a different person.",
+    "The provider can check the member card and send the claim again.",
 )
 NO_AUTHORISATION: Final = Reason(
     "no-authorisation",
@@ -42,8 +44,8 @@ NO_AUTHORISATION: Final = Reason(
 )
 NO_EVIDENCE: Final = Reason(
     "no-evidence",
-    "Nobody but the provider has confirmed that this service was given.",
-    "Once somebody has confirmed it, the provider can send the claim again.",
+    "The plan needs confirmation of this service from someone other than the provider, and there is none.",
+    "Once the service is confirmed, the provider can send the claim again.",
 )
 NOT_COVERED: Final = Reason(
     "not-covered",
@@ -60,27 +62,27 @@ NOT_IN_FORCE: Final = Reason(
 TOO_LATE: Final = Reason("too-late", "The provider sent the claim too late.")
 TOO_SOON: Final = Reason(
     "too-soon",
-    "The plan pays for this service again only after some time, and that had not passed.",
-    "If there was a medical reason, the provider can appeal and say which.",
+    "The plan requires a minimum time between these services, and it had not passed.",
+    "If there was a medical reason, the provider can appeal and explain it.",
     patient_owes=True,
 )
 USED_UP: Final = Reason(
     "used-up",
     "The plan pays for this service only so many times in a year, and those are used up.",
-    "If there was a medical reason for more, the provider can appeal and say which.",
+    "If there was a medical reason for more, the provider can appeal and explain it.",
     patient_owes=True,
 )
 
-# --- the payer does not pay all of it -------------------------------------------------------------------------------
+# --- reductions -------------------------------------------------------------------------------------------------------
 
-COPAY: Final = Reason("copay", "A fixed part of the price is always left to pay.")
+COPAY: Final = Reason("copay", "The patient always pays a fixed part of the price.")
 DEDUCTIBLE: Final = Reason("deductible", "The plan does not pay the first costs of each year, up to a limit.")
 EARLIER_PAYER: Final = Reason(
-    "earlier-payer", "Another payer answered before, and this one adds what was left at most."
+    "earlier-payer", "Another payer paid first, so this one pays no more than the remainder."
 )
 MOST_PAID: Final = Reason(
     "most-paid",
-    "Nobody on this plan pays more than a certain sum in a year, and that is reached: the plan pays the rest.",
+    "The yearly limit on what a patient pays under this plan has been reached, so the plan pays the rest.",
 )
 PARTLY_USED_UP: Final = Reason(
     "partly-used-up",
@@ -89,22 +91,22 @@ PARTLY_USED_UP: Final = Reason(
 PRICE: Final = Reason("price", "The plan has a price for this service, and the provider billed more.")
 SHARE: Final = Reason("share", "The plan pays only a percentage of this service.")
 
-# --- an authorisation -----------------------------------------------------------------------------------------------
+# --- prior authorisation ----------------------------------------------------------------------------------------------
 
 NOT_NEEDED: Final = Reason("not-needed", "This service needs no authorisation.")
-REVIEW: Final = Reason("review", "The payer has to look at this first.")
+REVIEW: Final = Reason("review", "The payer has to review this first.")
 
-# --- the claim cannot be judged -------------------------------------------------------------------------------------
+# --- the claim cannot be adjudicated ----------------------------------------------------------------------------------
 
 CANCELLED: Final = Reason("cancelled", "The provider has cancelled the claim.")
-NO_AMOUNT: Final = Reason("no-amount", "A line of the claim is for no units, or asks for less than nothing.")
+NO_AMOUNT: Final = Reason("no-amount", "A line of the claim has no units or a negative charge.")
 NO_DAY: Final = Reason("no-day", "The claim does not say when a service was given.")
 NO_LINES: Final = Reason("no-lines", "The claim names no service.")
-OTHER_CURRENCY: Final = Reason("other-currency", "The claim is in another currency than the plan.")
+OTHER_CURRENCY: Final = Reason("other-currency", "The claim is in a different currency from the plan.")
 OTHER_VERSION: Final = Reason(
     "other-version",
     "A service was given before this version of the plan began.",
-    "The version before it decides. Services that fall under two versions are billed in two claims.",
+    "The earlier version applies. Bill services under different versions in separate claims.",
 )
 SUMS_DIFFER: Final = Reason("sums-differ", "The lines of the claim do not add up to its total.")
 
@@ -138,4 +140,4 @@ REASONS: Final = {
         USED_UP,
     )
 }
-"""By their names."""
+"""All reasons, by `system|code`."""

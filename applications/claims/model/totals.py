@@ -1,11 +1,11 @@
-"""Whether the sums of a document agree, before money moves on it.
+"""Check that a document's amounts are consistent before any money moves.
 
-    require_bill(bill)                      # as its provider, before it is sent
+    require_bill(bill)                      # as the provider, before submitting
     require_reply(bill, reply, earlier)     # as the payer, and again as the provider
     require_remittance(remittance)
 
-A document that contradicts itself is read and shown like any other: it may be all that a patient has. Here it is
-refused, with both sums. A sum that a document leaves out contradicts nothing.
+An inconsistent document can still be parsed and shown, because it may be all that a patient has. These checks
+reject it and report both amounts. An omitted amount is never an inconsistency.
 """
 
 from __future__ import annotations
@@ -30,22 +30,26 @@ from consilium.formats import digits_of, format_money as written
 from consilium.ledger.api import Refused
 
 REASONS_SINCE: Final = date(2026, 1, 1)
-"""Since then whoever denies an authorisation names a specific reason (CMS-0057-F, 42 CFR 422.122). A denied claim has
-always had one (42 CFR 422.568, 45 CFR 147.136)."""
+"""The date from which a denied authorisation must give a specific reason (CMS-0057-F, 42 CFR 422.122).
+
+A denied claim has always needed one (42 CFR 422.568, 45 CFR 147.136).
+"""
 
 _UNITS: Final = re.compile(r"\b([0-9]{1,19}) minor units")
 
 Owed = Callable[[Names], int | None]
-"""What is to be paid for a claim, by its names: less than nothing is to be taken back. None where it is not known."""
+"""A function from a claim's names to the amount owed for it: negative for a recoupment, None if unknown."""
 
 
 def require_bill(bill: Bill) -> None:
-    """That a claim asks for something, and that its lines add up. Raises Refused `claims.nothing_asked`,
-    `claims.sums_differ`."""
+    """Check that a claim has lines and that they add up.
+
+    Raises Refused `claims.nothing_asked`, `claims.sums_differ`.
+    """
     if not bill.lines:
-        raise NOTHING_ASKED("it has no line")
+        raise NOTHING_ASKED("it has no lines")
     if bill.use == "claim" and not bill.currency:
-        raise NOTHING_ASKED("it has no sum")
+        raise NOTHING_ASKED("it has no amounts")
     for line in bill.lines:
         _require_line(line, f"line {line.number}", bill.currency)
     _require_equal("the total", bill.total, sum(line.net for line in bill.lines), bill.currency)
@@ -58,13 +62,16 @@ def require_reply(
     *,
     reasons_since: date | None = REASONS_SINCE,
 ) -> None:
-    """That an answer agrees with itself and with its claim, and gives reasons. `earlier` are the answers of the payers
-    before this one, in their order. Without a `bill` the answer is looked at alone.
+    """Check that a response is consistent with itself and its claim, and gives reasons for denials.
 
-    An authorisation is denied without a reason where that was written before `reasons_since`; None: whenever it was.
+    Args:
+        bill: The claim, or None to check the response alone.
+        earlier: The previous payers' responses, in order.
+        reasons_since: An authorisation denied before this date needs no reason. With None, it never needs one.
 
-    Raises Refused `claims.sums_differ`, `claims.other_currency`, `claims.more_than_billed`,
-    `claims.more_than_allowed`, `claims.no_reason`.
+    Raises:
+        Refused: `claims.sums_differ`, `claims.other_currency`, `claims.more_than_billed`,
+            `claims.more_than_allowed`, `claims.no_reason`.
     """
     _require_agreeing(reply)
     if bill is not None:
@@ -82,33 +89,38 @@ def require_reply(
 
 
 def require_remittance(remittance: Remittance, owed: Owed | None = None) -> None:
-    """That the parts of a payment add up to it; and where somebody knows what is `owed`, that each part is that. Raises
-    Refused `claims.sums_differ`."""
+    """Check that a payment's lines add up to its total and match `owed`, if given.
+
+    Raises Refused `claims.sums_differ`.
+    """
     currency = remittance.currency
     _require_equal("the payment", remittance.total, sum(part.amount for part in remittance.parts), currency)
     if remittance.noticed is not None and remittance.noticed != remittance.total:
-        said = f"{in_words(remittance.noticed, currency)}, and it is {in_words(remittance.total, currency)}"
+        said = (
+            f"{in_words(remittance.noticed, currency)}, but the payment is "
+            f"{in_words(remittance.total, currency)}"
+        )
         raise SUMS_DIFFER(f"a notice of the payment says {said}")
     for part in remittance.parts:
         known = owed(part.claim) if owed is not None and part.claim else None
         if known is not None and known != part.amount:
-            said = f"{in_words(part.amount, currency)}, and {in_words(known, currency)} are owed"
+            said = f"{in_words(part.amount, currency)}, but {in_words(known, currency)} is owed"
             raise SUMS_DIFFER(f"{part.claim[0]}: {said}")
 
 
 def payable(reply: Reply) -> int:
-    """What a payer transfers for a claim that it granted."""
+    """Return the amount that the payer transfers for an approved claim."""
     return (reply.paid or 0) if reply.payment is None else reply.payment
 
 
-# --- a claim --------------------------------------------------------------------------------------------------------
+# --- claims -----------------------------------------------------------------------------------------------------------
 
 
 def _require_line(line: Line, place: str, currency: str) -> None:
-    """That a line is its price times its units, and its details add up to it, and so on within these."""
+    """Check recursively that a line equals its price times its units and the sum of its details."""
     if line.price is not None:
         product = line.price * line.units
-        # A price that was rounded is wrong by half a unit of money at most, for each unit of the service.
+        # A rounded price can be off by half a minor unit for each unit of the service.
         if abs(product - line.net) > max(line.units, Decimal(1)) / 2:
             said = f"{line.units:f} times {in_words(line.price, currency)}"
             raise SUMS_DIFFER(f"{place} is {in_words(line.net, currency)}, and not {said}")
@@ -118,11 +130,11 @@ def _require_line(line: Line, place: str, currency: str) -> None:
         _require_line(one, f"{place}, detail {one.number}", currency)
 
 
-# --- an answer ------------------------------------------------------------------------------------------------------
+# --- responses --------------------------------------------------------------------------------------------------------
 
 
 def _require_agreeing(reply: Reply) -> None:
-    """That all levels of an answer say the same."""
+    """Check that a response's totals, lines, details and payment agree."""
     _require_parts("in all", reply, reply.lines, reply.currency)
     for line in reply.lines:
         _require_details(f"line {line.number}", line, reply.currency)
@@ -133,7 +145,7 @@ def _require_agreeing(reply: Reply) -> None:
     ):
         less = f" less {in_words(reply.adjustment, reply.currency)}" if reply.adjustment else ""
         granted = f"{in_words(reply.paid, reply.currency)}{less}"
-        raise SUMS_DIFFER(f"{granted} are granted, and {in_words(reply.payment, reply.currency)} paid")
+        raise SUMS_DIFFER(f"{granted} is approved, but {in_words(reply.payment, reply.currency)} is paid")
 
 
 def _require_details(place: str, line: Decided, currency: str) -> None:
@@ -144,8 +156,8 @@ def _require_details(place: str, line: Decided, currency: str) -> None:
 
 
 def _require_parts(place: str, whole: Decided | Reply, parts: Sequence[Decided], currency: str) -> None:
-    """What is asked, accepted and paid, each against the same of the parts."""
-    # What a payer adds was not billed. Where it denies a line and says no sums, it accepts and pays nothing.
+    """Check the billed, allowed and paid amounts against the sums of the parts."""
+    # Added lines were not billed. A denied line without amounts counts as zero allowed and zero paid.
     sums = (
         ("billed", whole.submitted, [one.submitted for one in parts if one.number]),
         (
@@ -163,14 +175,16 @@ def _require_parts(place: str, whole: Decided | Reply, parts: Sequence[Decided],
 
 
 def _require_fitting(bill: Bill, reply: Reply) -> None:
-    """That an answer is about what was billed, and grants no more."""
+    """Check that a response matches its claim and approves no more than was billed."""
     if reply.currency and bill.currency and reply.currency != bill.currency:
-        raise OTHER_CURRENCY(f"the claim is in {bill.currency}, and the answer in {reply.currency}")
+        raise OTHER_CURRENCY(f"the claim is in {bill.currency}, but the response is in {reply.currency}")
     if reply.submitted is not None and reply.submitted != bill.total:
-        said = f"{in_words(reply.submitted, reply.currency)} were billed"
-        raise SUMS_DIFFER(f"the answer says that {said}, and the claim {in_words(bill.total, bill.currency)}")
+        said = f"{in_words(reply.submitted, reply.currency)} was billed"
+        raise SUMS_DIFFER(
+            f"the response says that {said}, but the claim says {in_words(bill.total, bill.currency)}"
+        )
     if bill.use != "claim" and not bill.currency:
-        return  # an authorisation that was asked for without sums
+        return  # the authorisation request had no amounts
     asked = _by_number((line.number, line.net) for line in bill.lines)
     granted = _by_number((line.number, line.paid or 0) for line in reply.lines if line.number)
     for number, paid in granted.items():
@@ -189,19 +203,23 @@ def _by_number(sums: Iterable[tuple[int, int]]) -> dict[int, int]:
 
 def _refuse_more(place: str, paid: int, billed: int, currency: str) -> None:
     raise MORE_THAN_BILLED(
-        f"{place}: {in_words(paid, currency)} are granted, and {in_words(billed, currency)} were billed"
+        f"{place}: {in_words(paid, currency)} is approved, but {in_words(billed, currency)} was billed"
     )
 
 
 def _require_allowed(place: str, paid: int | None, allowed: int | None, currency: str) -> None:
     if paid is not None and allowed is not None and paid > allowed:
-        said = f"{in_words(paid, currency)} are granted of a price of {in_words(allowed, currency)}"
+        said = (
+            f"{in_words(paid, currency)} is approved, but the allowed amount is {in_words(allowed, currency)}"
+        )
         raise MORE_THAN_ALLOWED(f"{place}: {said}")
 
 
 def _require_together(bill: Bill, reply: Reply, earlier: Sequence[Reply]) -> None:
-    """That several payers together pay at most the price that the first of them accepted. What that one denied is for
-    the next one to judge."""
+    """Check that all payers together pay at most the first payer's allowed amount.
+
+    Lines that the first payer denied count at their full charge, because the next payer decides them afresh.
+    """
     granted = [one for one in earlier if one.outcome == "granted"]
     if not granted or granted[0].allowed is None:
         return
@@ -211,8 +229,8 @@ def _require_together(bill: Bill, reply: Reply, earlier: Sequence[Reply]) -> Non
     )
     together = sum(one.paid or 0 for one in (*granted, reply))
     if together > price:
-        said = f"all payers together {in_words(together, reply.currency)}"
-        raise MORE_THAN_ALLOWED(f"{said}, and the first one's price is {in_words(price, reply.currency)}")
+        said = f"all payers together pay {in_words(together, reply.currency)}"
+        raise MORE_THAN_ALLOWED(f"{said}, but the first payer allowed {in_words(price, reply.currency)}")
 
 
 def _require_reasons(reply: Reply) -> None:
@@ -225,19 +243,19 @@ def _require_reasons(reply: Reply) -> None:
         raise NO_REASON("for the whole claim")
 
 
-# --- words ----------------------------------------------------------------------------------------------------------
+# --- messages ---------------------------------------------------------------------------------------------------------
 
 
 def _require_equal(place: str, total: int, parts: int, currency: str) -> None:
     if total != parts:
         raise SUMS_DIFFER(
-            f"{place}: {in_words(total, currency)}, and the parts add up to {in_words(parts, currency)}"
+            f"{place}: {in_words(total, currency)}, but the parts add up to {in_words(parts, currency)}"
         )
 
 
 @contextmanager
 def counted_in(currency: str) -> Iterator[None]:
-    """The ledger counts minor units. Whoever is refused reads sums."""
+    """Rewrite minor units in the details of ledger errors as formatted amounts in this currency."""
     try:
         yield
     except Refused as refusal:
@@ -246,7 +264,7 @@ def counted_in(currency: str) -> Iterator[None]:
 
 
 def in_words(units: int | Decimal, currency: str) -> str:
-    """`120.00 USD`, of minor units; a price may have more digits than its currency."""
+    """Format minor units as `120.00 USD`. A unit price can have more decimal places than its currency."""
     digits = digits_of(currency)
     whole = int(units)
     text = written(whole, digits) if whole == units else f"{Decimal(units).scaleb(-digits).normalize():f}"

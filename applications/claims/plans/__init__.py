@@ -1,4 +1,4 @@
-"""Examples of plans, to copy: what such a file may say stands in README.md, and `terms` reads it."""
+"""Example benefit plans to copy. README.md describes the format, and `plan_terms` parses it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from consilium.applications.claims.model.plan_terms import Plan, read
 
 @cache
 def examples() -> dict[str, Plan]:
-    """The plans here, by the name of their file without `.json`."""
+    """Return the example plans by file name, without `.json`."""
     found = sorted(
         (one for one in files(__package__).iterdir() if one.name.endswith(".json")), key=lambda one: one.name
     )
