@@ -1,14 +1,14 @@
-"""What one institution knows of its claims, in one file of its own: cards of coverages, documents, and answers.
+"""An institution's local claims database (SQLite): member cards, claims, responses and payments.
 
     async with Book(path) as book:
         known = await book.claims(bill.names)
 
-The ledger says how far a claim is. What it is about stands here, and sealed at the nodes for some 400 days; so back the
-file up like a chart. Everything is written before it leaves: killed at any moment, the file says what is to be brought
-to its end (`waiting`).
+The ledger holds only a claim's status. Its content is stored here, and in encrypted form on the nodes for about 400
+days, so back this file up like a medical record. Each operation is saved before it is sent, so after a crash
+`waiting` lists what must be resumed.
 
-SQLite blocks, and waits for disks: it has a thread of its own. What several write at the same time waits for one sync,
-and what the ledger can say again is written with what comes next.
+SQLite runs on its own thread because it blocks. Concurrent writes share one fsync, and writes that can be recovered
+from the ledger are deferred until the next access.
 """
 
 from __future__ import annotations
@@ -32,26 +32,29 @@ from consilium.client import OPEN_BYTES_MAX, Outcome
 from consilium.ledger.api import Refused, codec, refused_by_others
 
 BOOK_FILE: Final = "claims.sqlite"
-"""How the file is called beside a wallet."""
+"""The default name of the database file, in the wallet's folder."""
 BOOK_VERSION: Final = 1
 LOCK_TIMEOUT_S: Final = 30.0
 NAMED_MAX: Final = 64
-"""Things of one name that anybody asks for."""
+"""The maximum number of results from a look-up by name."""
 
 Side = Literal["payer", "provider"]
 Kind = Literal["claim", "coverage", "line", "number", "own", "payment", "reply"]
-"""What a name is of. A `number` is a claim's identifier, and serves once; a `reply` and the mark of a `line` lead to
-their claims; `own` is what this institution's system calls a coverage."""
+"""What a name in the index identifies.
+
+`number` is a claim's unique identifier. `reply` names and `line` nullifiers map to their claims. `own` is the
+identifier that this institution's own system uses for a coverage.
+"""
 
 Write = tuple[str, Sequence[object]]
-"""A statement, and its values."""
+"""An SQL statement and its parameters."""
 
 _T = TypeVar("_T")
 _W = TypeVar("_W", bound=codec.Wire)
 
 
 class KnownCover(NamedTuple):
-    """A coverage as it was seen last. `card` is there where the institution is the payer, else `view` alone."""
+    """The latest known version of a coverage. `card` is set only if this institution is the payer."""
 
     card: Card | None
     view: View
@@ -60,8 +63,10 @@ class KnownCover(NamedTuple):
 
 
 class KnownClaim(NamedTuple):
-    """A claim, from whichever side. `number` is its place among the provider's claims on this coverage, which `look`
-    opens: nothing that is printed has it."""
+    """A stored claim, for payer or provider. `number` is its index among the provider's claims on the coverage.
+
+    `look` gives access to the coverage, so `repr` omits it.
+    """
 
     id: bytes
     look: bytes
@@ -76,8 +81,11 @@ class KnownClaim(NamedTuple):
 
 
 class About(NamedTuple):
-    """What a claim that is about to be sent meets: those with one of its names or numbers, and the coverages that are
-    called as it says. `linked` are those of which somebody said that this system calls them so."""
+    """The stored data that relates to a claim before it is submitted.
+
+    `before` holds claims with the same name or number, and `covers` the coverages that match its reference.
+    `linked` identifies those that a user explicitly linked to that reference.
+    """
 
     before: list[KnownClaim]
     covers: list[KnownCover]
@@ -85,14 +93,14 @@ class About(NamedTuple):
 
 
 class Waiting(NamedTuple):
-    """An act of which it is open what became of it, and its thing: a claim or a payment."""
+    """An outbox entry whose outcome is unknown, with the id of its coverage, claim or payment."""
 
     thing: bytes
     act: Unfinished
 
 
 class KnownPayment(NamedTuple):
-    """A payment, from whichever side. `claims` are those that its parts are for, in their order."""
+    """A stored payment, for payer or provider. `claims` has the claim id for each remittance line, in order."""
 
     id: bytes
     payer: bytes
@@ -102,7 +110,7 @@ class KnownPayment(NamedTuple):
 
 
 class Moved(NamedTuple):
-    """What an earlier payer knows of a patient on this coverage (`moving`), and when it said so."""
+    """A patient's history that was imported from a previous payer, and the time at which that payer exported it."""
 
     look: bytes
     payer: bytes
@@ -153,8 +161,10 @@ _THINGS: Final = ("claims", "payments")
 
 
 class Book:
-    """See the module. All methods raise Refused `claims.book_unusable`, and `codec.newer_version` where a newer program
-    wrote the file."""
+    """An open claims database.
+
+    All methods raise Refused `claims.book_unusable`, and `codec.newer_version` if a newer release wrote the file.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -165,7 +175,7 @@ class Book:
         self._written: asyncio.Future[None] | None = None
 
     async def __aenter__(self) -> Book:
-        """Open the file, or begin a new one that its owner alone may read."""
+        """Open the database, creating it with owner-only permissions if it does not exist."""
         self._file = await self._run(self._open)
         return self
 
@@ -175,18 +185,21 @@ class Book:
         self._thread.shutdown(wait=False)
 
     async def require_owner(self, institution: bytes) -> None:
-        """That the book is this institution's; a new one is from now on. Raises Refused `claims.anothers_book`."""
+        """Check that the database belongs to this institution, claiming it if it is new.
+
+        Raises Refused `claims.anothers_book`.
+        """
         await self._write(
             [("INSERT INTO owner SELECT ? WHERE NOT EXISTS (SELECT 1 FROM owner)", (institution,))]
         )
         ((known,),) = await self._rows("SELECT who FROM owner")
         if known != institution:
-            raise ANOTHERS_BOOK(f"{self.path} is the book of {known.hex()}")
+            raise ANOTHERS_BOOK(f"{self.path} belongs to {known.hex()}")
 
     # --- coverages ----------------------------------------------------------------------------------------------------
 
     async def keep_cover(self, known: KnownCover, called: Names = ()) -> None:
-        """A coverage, or its newer version; and what it is `called` by this institution's own system from now on."""
+        """Store or update a coverage, and link it to the local identifiers in `called`."""
         view, secret = known.view, None if known.card is None else known.card.secret
         own: list[Write] = [("DELETE FROM names WHERE kind = 'own' AND name = ?", (one,)) for one in called]
         own += _naming("own", called, view.look)
@@ -194,7 +207,7 @@ class Book:
         await self._write([(_COVER, row), *_naming("coverage", known.text.cover.names, view.look), *own])
 
     async def cover(self, look: bytes) -> KnownCover | None:
-        """A coverage by what all its cards have in common."""
+        """Return the coverage with this provider-facing card value, or None."""
         found = await self._rows("SELECT * FROM covers WHERE look = ?", look)
         return _cover(found[0]) if found else None
 
@@ -206,8 +219,10 @@ class Book:
     # --- claims -------------------------------------------------------------------------------------------------------
 
     async def keep_claim(self, known: KnownClaim, act: Unfinished | None = None) -> None:
-        """A claim as it is now, under all names that its documents give it. With the act that is about to send it,
-        it is known from when that is `taken`."""
+        """Store a claim and index all of its names.
+
+        With an outbox entry `act`, it stays hidden until `taken` is called.
+        """
         reply = None if known.reply is None else codec.encode(known.reply)
         row = (*known[:5], codec.encode(known.text), reply, act is None)
         bill, marks = known.text.bill, tuple(mark_of(one).hex() for one in known.text.proofs)
@@ -219,22 +234,22 @@ class Book:
         await self._write([*writes, *_waiting(known.id, act)])
 
     async def claim(self, claim: bytes) -> KnownClaim | None:
-        """A claim by its id on the ledger."""
+        """Return the claim with this ledger id, or None."""
         found = await self._rows("SELECT * FROM claims WHERE id = ? AND taken", claim)
         return _claim(found[0]) if found else None
 
     async def claims(self, names: Names, kind: Kind = "claim") -> list[KnownClaim]:
-        """The claims that have one of these names, or whose answers have, or that took one of these numbers."""
+        """Return the claims that are indexed under one of these names of the given kind."""
         asked = f"SELECT * FROM claims WHERE id IN ({_named(names)}) AND taken LIMIT {NAMED_MAX}"
         return [_claim(row) for row in await self._rows(asked, kind, *names)]
 
     async def on_cover(self, look: bytes) -> list[KnownClaim]:
-        """All claims on a coverage, the oldest first."""
+        """Return all claims on a coverage, oldest first."""
         found = await self._rows("SELECT * FROM claims WHERE look = ? AND taken ORDER BY rowid", look)
         return [_claim(row) for row in found]
 
     async def about(self, bill: Bill, provider: bytes) -> About:
-        """What is known of a claim that a provider is about to send."""
+        """Return the stored claims and coverages that relate to a claim that the provider is about to submit."""
         coverage = next((one.coverage for one in bill.insurance if one.is_this), ())
         claims = f"SELECT * FROM claims WHERE provider = ? AND taken AND id IN ({{}}) LIMIT {NAMED_MAX}"
         named = _named(coverage)
@@ -257,34 +272,34 @@ class Book:
         )
 
     async def next_number(self, look: bytes, provider: bytes) -> int:
-        """Where a provider's next claim on a coverage stands, as far as is known here."""
+        """Return the next unused index for a provider's claims on a coverage, according to this database."""
         asked = "SELECT COALESCE(MAX(number) + 1, 0) FROM claims WHERE look = ? AND provider = ?"
         ((number,),) = await self._rows(asked, look, provider)
         return int(number)
 
     async def ids(self, side: Side, institution: bytes) -> list[bytes]:
-        """All claims of an institution, the oldest first."""
+        """Return the ids of all of an institution's claims in one role, oldest first."""
         found = await self._rows(
             f"SELECT id FROM claims WHERE {side} = ? AND taken ORDER BY rowid", institution
         )
         return [bytes(row[0]) for row in found]
 
     async def open_ids(self, side: Side, institution: bytes) -> list[bytes]:
-        """Those with which somebody may have something left to do."""
+        """Return the ids of an institution's claims in one role that may still need action."""
         return [bytes(row[0]) for row in await self._rows(_OPEN.format(side), institution)]
 
     async def beginning(self, digits: str) -> list[KnownClaim]:
-        """The claims whose ids begin with these hexadecimal digits."""
+        """Return the claims whose ids start with these hexadecimal digits."""
         asked = f"SELECT * FROM claims WHERE lower(hex(id)) LIKE ? AND taken LIMIT {NAMED_MAX}"
         return [_claim(row) for row in await self._rows(asked, f"{digits}%")]
 
     async def numbered(self, number: str) -> list[KnownClaim]:
-        """The claims that have this number in whichever system, or whose answers have."""
+        """Return the claims that have this identifier value in any system, or whose responses have it."""
         asked = f"""SELECT * FROM claims WHERE taken AND id IN (SELECT id FROM names WHERE kind IN ('number', 'reply')
             AND substr(name, -length(?) - 1) = '|' || ?) LIMIT {NAMED_MAX}"""
         return [_claim(row) for row in await self._rows(asked, number, number)]
 
-    # --- what the ledger told -----------------------------------------------------------------------------------------
+    # --- ledger synchronisation ---------------------------------------------------------------------------------------
 
     async def keep_seen(
         self,
@@ -294,8 +309,11 @@ class Book:
         unread: Mapping[bytes, Refused],
         read: Iterable[bytes],
     ) -> None:
-        """How far claims are, and which of them each payment is for, by the ledger's events up to there; the claims and
-        payments that could not be read, and why; and those that now could. In one step: no event names them again."""
+        """Store the result of a synchronisation: claim states, payments' claims, the cursor, and read failures.
+
+        `read` lists earlier failures that have now succeeded. The write is atomic, because the events before
+        `cursor` are never read again.
+        """
         stages = [
             (one, "over", False, False, None)
             if state is None
@@ -314,24 +332,24 @@ class Book:
         await self._write([*writes, (_SEEN, (cursor,))])
 
     async def reply_seen(self, claim: bytes) -> bytes | None:
-        """The digest of the answer that was seen last."""
+        """Return the digest of the last response that was seen for a claim."""
         found = await self._rows("SELECT reply FROM stages WHERE id = ?", claim)
         return found[0][0] if found else None
 
     async def cursor(self) -> str | None:
-        """Up to where the ledger's events were looked through."""
+        """Return the position up to which ledger events have been processed."""
         found = await self._rows("SELECT cursor FROM seen")
         return found[0][0] if found else None
 
     async def unread(self) -> dict[bytes, Refused]:
-        """Those that could not be read until now."""
+        """Return the errors of the claims and payments that could not be read yet, by id."""
         found = await self._rows("SELECT * FROM unread ORDER BY rowid")
         return {bytes(one): refused_by_others(code, why) for one, code, why in found}
 
     # --- payments -----------------------------------------------------------------------------------------------------
 
     async def keep_payment(self, known: KnownPayment, act: Unfinished | None = None) -> None:
-        """A payment; as a claim, with the act that is about to send it."""
+        """Store a payment. With an outbox entry `act`, it stays hidden until `taken` is called."""
         row = (*known[:3], codec.encode(known.text), act is None)
         parts = zip(known.claims, known.text.remittance.parts, strict=False)
         writes: list[Write] = [
@@ -341,27 +359,27 @@ class Book:
         await self._write([(_PAYMENT, row), *writes, *named, *_waiting(known.id, act)])
 
     async def payments(self) -> list[KnownPayment]:
-        """All payments, the oldest first."""
+        """Return all payments, oldest first."""
         return await self._payments("SELECT * FROM payments WHERE taken ORDER BY rowid")
 
     async def payment(self, payment: bytes) -> KnownPayment | None:
-        """A payment by its id on the ledger."""
+        """Return the payment with this ledger id, or None."""
         found = await self._payments("SELECT * FROM payments WHERE id = ? AND taken", payment)
         return found[0] if found else None
 
     async def payments_called(self, names: Names) -> list[KnownPayment]:
-        """The payments of a transfer that has one of these names."""
+        """Return the payments that belong to a remittance with one of these names."""
         return await self._payments(
             f"SELECT * FROM payments WHERE taken AND id IN ({_named(names)})", "payment", *names
         )
 
     async def paid(self, claim: bytes) -> int | None:
-        """What was paid for a claim, less what was taken back (minor units). None where no payment is known."""
+        """Return the minor units paid for a claim, net of recoupments, or None if no payment is known."""
         ((units,),) = await self._rows(_PAID, claim)
         return None if units is None else int(units)
 
     async def claims_of(self, payment: bytes) -> tuple[bytes, ...]:
-        """The claims that a payment is for, in their order; nothing for what is no payment."""
+        """Return the ids of a payment's claims in order, or an empty tuple if the id is not a payment."""
         found = await self._rows("SELECT claim FROM parts WHERE payment = ? ORDER BY place", payment)
         return tuple(one for (one,) in found)
 
@@ -371,17 +389,17 @@ class Book:
             for one, payer, provider, text, _ in await self._rows(asked, *values)
         ]
 
-    # --- what earlier payers know -------------------------------------------------------------------------------------
+    # --- histories from previous payers -------------------------------------------------------------------------------
 
     async def keep_moved(self, moved: Moved) -> None:
-        """What an earlier payer knows of a patient, unless it said something newer."""
+        """Store a previous payer's history of a patient, unless a newer one from that payer is stored."""
         await self._write([(_MOVED, moved)])
 
     async def moved(self, look: bytes) -> list[Moved]:
-        """What earlier payers know of the patient on a coverage."""
+        """Return the imported histories for a coverage."""
         return [Moved._make(row) for row in await self._rows("SELECT * FROM moved WHERE look = ?", look)]
 
-    # --- what is open -------------------------------------------------------------------------------------------------
+    # --- outbox -------------------------------------------------------------------------------------------------------
 
     async def waiting(self, thing: bytes | None = None) -> list[Waiting]:
         """Return the pending outbox entries, oldest first: all of them, or that of one coverage, claim or payment."""
@@ -392,22 +410,25 @@ class Book:
         return [Waiting(thing, _decoded(act, Unfinished)) for thing, act in found]
 
     async def keep_waiting(self, thing: bytes, act: Unfinished) -> None:
-        """An act on a thing that is known already."""
+        """Store an outbox entry for an object that already exists."""
         await self._write(_waiting(thing, act))
 
     def taken(self, thing: bytes) -> None:
-        """The ledger has the act on a thing. Whoever asks next knows it; lost in a crash, it is asked again."""
+        """Mark an object's outbox entry as committed.
+
+        The write is deferred until the next access. If a crash loses it, the entry is resumed again.
+        """
         self._later += [(f"UPDATE {table} SET taken = 1 WHERE id = ?", (thing,)) for table in _THINGS]
         self._later += _ended(thing)
 
     async def refused(self, thing: bytes) -> None:
-        """The ledger refused the act on a thing, or never will have it: what it would have made is gone."""
+        """Remove an object's rejected or expired outbox entry, and the object too if that entry would have created it."""
         never = " OR ".join(f"id IN (SELECT id FROM {table} WHERE NOT taken)" for table in _THINGS)
         gone = f"DELETE FROM names WHERE id = ? AND ({never})"
         drops = [(f"DELETE FROM {table} WHERE id = ? AND NOT taken", (thing,)) for table in _THINGS]
         await self._write([(gone, (thing,)), *drops, *_ended(thing)])
 
-    # --- inside -------------------------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     async def _rows(self, asked: str, *values: object) -> list[tuple[Any, ...]]:
         return await self._ask(lambda file: file.execute(asked, values).fetchall())
@@ -428,17 +449,17 @@ class Book:
         try:
             return await self._run(answer)
         finally:
-            self._later[:0] = later  # what could not be written yet
+            self._later[:0] = later  # keep the deferred writes that failed
 
     async def _write(self, writes: Iterable[Write]) -> None:
-        """Durable on return."""
+        """Execute the writes, and return once they are durable."""
         self._writes += writes
         if self._written is None:
             self._written = asyncio.ensure_future(self._write_all())
         await asyncio.shield(self._written)
 
     async def _write_all(self) -> None:
-        await asyncio.sleep(0)  # whoever is ready too joins
+        await asyncio.sleep(0)  # let other ready writers join this batch
         later, writes = self._later, self._writes
         self._later, self._writes, self._written = [], [], None
         try:
@@ -448,7 +469,7 @@ class Book:
             raise
 
     def _execute(self, writes: Sequence[Write]) -> None:
-        """All of it, or nothing."""
+        """Execute the writes in one database transaction."""
         self._file.execute("BEGIN IMMEDIATE")
         try:
             for said, values in writes:

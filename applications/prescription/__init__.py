@@ -1,1 +1,1 @@
-"""Prescriptions that are filled once, at any pharmacy of the network."""
+"""Prescriptions that can be dispensed only once, at any pharmacy in the network."""

@@ -1,17 +1,17 @@
-"""Prescriptions, as doctors, patients and pharmacies act on them: one function for each operation, named as it is.
+"""The prescription SDK for prescribers, patients and pharmacies, with one function for each operation.
 
     issued = await issue(clinic, doctor, prescription, limits)      # the patient is given `issued.slip.code`
-    filled = await fill(pharmacy, slip.read("K7QM-…"), dispenses)   # any pharmacy; claims it, too, where nobody has it
-    found = await show(clinic, issued.slip.view)                    # the doctor learns what was given
+    filled = await fill(pharmacy, slip.read("K7QM-…"), dispenses)   # any pharmacy; claims it if it is unclaimed
+    found = await show(clinic, issued.slip.view)                    # the prescriber sees what was dispensed
 
-Each takes a slip and looks first where it stands; or what an earlier function returned, and then acts on that. Who acts
-on what has changed since is refused (`prescription.unknown`), so nothing is done twice.
+Each function takes either a slip, whose current state it looks up, or the result of an earlier call. An operation
+on a stale result fails with `prescription.unknown`, so nothing happens twice.
 
-Three decide, and `refused_by` says who did: this program before it signs, the ledger, and whoever opened what the other
-party sealed. Most of what the ledger would refuse is found before anything is sent.
+An error's `refused_by` says where it arose: in this client before signing, on the ledger, or in the party that
+decrypted the private data. A dry run detects most ledger errors before anything is sent.
 
-An answer that never came is no yes: `Interrupted` is raised, and `finish` asks again. For that `keep` is given, before
-anything leaves, what outlives a crash. The same transaction has one effect, however often it is sent.
+If a response is lost, `Interrupted` is raised and `finish` resumes the operation. For this, `keep` stores an outbox
+entry before anything is sent. Resending a transaction is idempotent.
 """
 
 from __future__ import annotations
@@ -65,12 +65,11 @@ from consilium.client import (
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Operation, Refused
 
-# --- doctors --------------------------------------------------------------------------------------------------------
+# --- prescribers ------------------------------------------------------------------------------------------------------
 
 
 async def accredit(session: Session, subject: bytes, task: contract.Task, not_after_ms: int) -> Committed:
-    """Say until when an institution, or one of its staff, may prescribe or dispense, as an institution with the role
-    `issuer`."""
+    """Accredit an institution or practitioner for a task until `not_after_ms`. The caller needs the `issuer` role."""
     body = contract.Accredit(subject, task, not_after_ms)
     return await session.act("prescription.accredit", body, certified=True)
 
@@ -85,11 +84,19 @@ async def issue(
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> Found:
-    """Prescribe, as the doctor's institution. The patient is given the code of the `slip` that it returns; the
-    institution keeps that of `slip.view`, to look, hold, resume and cancel.
+    """Issue a prescription, as the prescriber's institution. Return once the nodes have stored its encrypted text.
 
-    With `replaces`, the earlier prescription ends in the same moment. The slip is returned once its text lies at the
-    nodes: nobody has one that cannot be read.
+    Args:
+        doctor: The prescriber's wallet, which signs the prescription.
+        replaces: An earlier prescription to end in the same transaction.
+        others: Further nodes to store the encrypted text on.
+
+    Returns:
+        The prescription. Give the code of its `slip` to the patient. Keep that of `slip.view` to view, hold,
+        resume or cancel it.
+
+    Raises:
+        Refused: `prescription.not_accredited`, `prescription.bad_limits`, `prescription.not_signed`.
     """
     slip, time_ms = slips.new(), await session.tip_ms()
     checks.require_sound(limits)
@@ -115,11 +122,11 @@ async def issue_signed(
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> Found:
-    """Prescribe what a doctor signed for this new slip, on a device of their own."""
+    """Issue a prescription that the doctor has already signed for this new slip on their own device."""
     fhir.require_dispensable(text.prescription, is_new=True)
     time_ms = await session.tip_ms()
     if time_ms >= text.limits.until_ms:
-        raise contract.BAD_LIMITS("its last day is over")
+        raise contract.BAD_LIMITS("its last day has passed")
     known = ledger(session, {contract.SLIPS.key(slip.place(0)): None})
     rule = partial(checks.require_text, text=text, key=slip.signing.public, clinic=session.identity)
     await known.judge(partial(rule, chain_id=session.chain_id))
@@ -137,21 +144,26 @@ async def issue_signed(
 
 
 async def hold(session: Session, slip: View | Found) -> Found:
-    """Stop a prescription for the moment, as the institution that issued it: no pharmacy gives anything."""
+    """Put a prescription on hold, as its issuer. No pharmacy can dispense it until it is resumed."""
     found = await _found(session, slip)
     return await act(session, found, "prescription.hold", contract.Hold(*found.names()))
 
 
 async def resume(session: Session, slip: View | Found) -> Found:
-    """Let a prescription go on that was stopped."""
+    """Resume a prescription that is on hold, as its issuer."""
     found = await _found(session, slip)
     return await act(session, found, "prescription.resume", contract.Resume(*found.names()))
 
 
 async def cancel(session: Session, slip: View | Found, *, as_patient: bool = False) -> Found:
-    """End a prescription: as the institution that issued it, or as the pharmacy that is at work on it.
+    """Cancel a prescription, as its issuer or as the pharmacy that holds it.
 
-    With `as_patient` the slip itself speaks, whoever's session it is. One that is filled loses its sealed texts then.
+    Args:
+        as_patient: Authorise the cancellation with the slip's key, from any session. If the prescription is
+            fully dispensed, this deletes its encrypted texts.
+
+    Raises:
+        Refused: `prescription.not_the_prescriber`, `prescription.with_a_pharmacy`.
     """
     found = await _found(session, slip)
     body = contract.Cancel(*found.names(), False, None)
@@ -164,10 +176,10 @@ async def cancel(session: Session, slip: View | Found, *, as_patient: bool = Fal
 
 
 async def allow(session: Session, slip: Slip | Found, pharmacy: bytes, not_after_ms: int) -> Permit:
-    """Let one pharmacy claim the prescription, as whoever has the slip. It ends with the next thing that anybody does.
+    """Sign a permit with the slip that lets one pharmacy claim the prescription. Any later operation invalidates it.
 
-    Nothing is sent to the ledger, and the session's wallet need not be enrolled. The permit lasts to the end of its
-    last day (UTC): an exact end would show on the chain, and tie together what was allowed in one go.
+    Nothing is sent, and the wallet does not need to be enrolled. The expiry is rounded up to the end of the day
+    (UTC), because an exact time on the chain would link permits that were signed together.
     """
     found = await _found(session, slip)
     bare = contract.Claim(*found.names(), carried.UNSIGNED)
@@ -187,10 +199,13 @@ async def claim(
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> Found:
-    """Take a prescription on, as a pharmacy: no other fills it until this one lets go.
+    """Claim a prescription, as a pharmacy. No other pharmacy can dispense it until this one releases it.
 
-    What it says is opened and checked: before that, where the slip itself is there; with a permit afterwards, and what
-    cannot be filled is let go again.
+    With a slip, the prescription is decrypted and checked before it is claimed. With a permit, it is checked
+    afterwards and released again if it cannot be dispensed.
+
+    Raises:
+        Refused: `prescription.with_a_pharmacy`, `prescription.not_accredited`.
     """
     time_ms = await session.tip_ms()
     if not isinstance(slip, Permit):
@@ -223,18 +238,22 @@ async def fill(
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> Found:
-    """Give something, as the pharmacy that holds the prescription. Where nobody does, and the slip itself is there, it
-    is claimed in the same moment.
+    """Dispense a prescription, as the pharmacy that holds it. Given the full slip, claim it first if it is unclaimed.
 
-    How much follows from the dispenses, unless `amount` says it; with neither it is what was reported. `fact` names the
-    filling for whoever pays.
+    Args:
+        dispenses: The MedicationDispense records, from which the quantity is derived.
+        amount: The quantity, overriding `dispenses`. With neither, the reported quantity is used.
+        fact: The subject of the attestation that a payer can rely on.
+
+    Raises:
+        Refused: `prescription.more_than_prescribed`, `prescription.too_early`, `prescription.not_the_holder`.
     """
     found, time_ms, operations = await _found(session, slip), await session.tip_ms(), list[Operation]()
     if found.state.pharmacy is None and isinstance(found.slip, Slip):
         operations.append(_claiming(session, found, time_ms))
     names = found.names(len(operations))
     is_reported = not dispenses and amount is None
-    # What the ledger refuses whatever the amount, it says first.
+    # First report the errors that the ledger would raise for any quantity.
     least = contract.Fill(*names, 1, None if is_reported else bytes(32), fact)
     await rehearsed(session, found.known, [*operations, operation("prescription.fill", least)], time_ms)
     found = await show(session, found, others=others)
@@ -264,8 +283,10 @@ async def report(
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> Found:
-    """Say what is being given, as the pharmacy that holds the prescription, before it is filled: patient and doctor see
-    it. A second report takes the place of the first."""
+    """Report a pending dispensing to the patient and prescriber, as the holding pharmacy.
+
+    It replaces any earlier report.
+    """
     found, time_ms = await _found(session, slip), await session.tip_ms()
     least = operation("prescription.report", contract.Report(*found.names(), bytes(32)))
     await rehearsed(session, found.known, [least], time_ms)
@@ -277,8 +298,10 @@ async def report(
 
 
 async def release(session: Session, slip: View | Found) -> Found:
-    """Let go of a prescription, as the pharmacy that holds it. If that one did nothing for thirty days, as the
-    institution that issued it, or as any member with the slip itself."""
+    """Release a prescription, as the pharmacy that holds it.
+
+    After 30 days of inactivity, the issuer or any member with the full slip can also release it.
+    """
     found = await _found(session, slip)
     body = contract.Release(*found.names(), None)
     if session.identity not in (found.state.pharmacy, found.state.clinic) and isinstance(found.slip, Slip):
@@ -287,8 +310,7 @@ async def release(session: Session, slip: View | Found) -> Found:
 
 
 async def transfer(session: Session, slip: View | Found, to: bytes) -> Found:
-    """Hand a prescription over to another pharmacy, as the one that holds it. Send it the code of `slip.view`: it needs
-    no more."""
+    """Transfer a prescription to another pharmacy, as its holder. That pharmacy needs only the code of `slip.view`."""
     found = await show(session, await _found(session, slip))
     with reading():
         checks.require_transfers(_text(found).limits, ledger_limits.transfers(found.state) + 1)
@@ -298,7 +320,7 @@ async def transfer(session: Session, slip: View | Found, to: bytes) -> Found:
 async def reverse(
     session: Session, slip: View | Found, *, others: Sequence[RpcClient] = (), keep: Keep | None = None
 ) -> Found:
-    """Take the last filling back, as the pharmacy that gave it: nobody picked it up."""
+    """Reverse the last dispensing because it was not collected, as the pharmacy that made it."""
     found, time_ms = await _found(session, slip), await session.tip_ms()
     least = operation("prescription.reverse", contract.Reverse(*found.names(), bytes(32)))
     await rehearsed(session, found.known, [least], time_ms)
@@ -320,11 +342,13 @@ async def supply(
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> Found:
-    """Hand in what was given in an emergency, without a network and without asking, as a pharmacy that has the slip. It
-    always stands; what was more than was left shows as such."""
+    """Record an emergency supply that was made offline, as a pharmacy with the full slip.
+
+    It is always accepted, and any excess over the remaining quantity is recorded.
+    """
     found = await show(session, await _found(session, slip), others=others)
     time_ms, text, before = await session.tip_ms(), found.text, found.note or Note()
-    if text is None:  # the patient deleted it since, and nobody can say how much of the whole it is
+    if text is None:  # the patient has since deleted it, so the prescribed total is unknown
         given = sum((one.amount or Decimal(0) for one in dispenses), Decimal(0)) if amount is None else amount
     else:
         with reading():
@@ -344,7 +368,7 @@ async def supply(
 
 
 async def clear(session: Session, ended: Sequence[View | Found]) -> Committed:
-    """Remove slips from the ledger that ended thirty days ago, as any member. Others are left alone."""
+    """Remove prescriptions that expired at least 30 days ago from the ledger, as any member. Others are skipped."""
     found = [await _found(session, one) for one in ended]
     body = contract.Clear([one.names()[0] for one in found])
     return await session.act("prescription.clear", body, certified=True)
@@ -366,7 +390,7 @@ async def _found(session: Session, slip: View | Found) -> Found:
 
 
 def _claiming(session: Session, found: Found, time_ms: int) -> Operation:
-    """Signed by the slip for this session's pharmacy. Raises Refused `prescription.look_only`."""
+    """Build the claim operation for this pharmacy, signed with the slip. Raises Refused `prescription.look_only`."""
     bare = contract.Claim(*found.names(), carried.UNSIGNED)
     return operation(
         "prescription.claim", signed_for(session, found.slip, "prescription.claim", bare, time_ms)
@@ -374,7 +398,10 @@ def _claiming(session: Session, found: Found, time_ms: int) -> Operation:
 
 
 def _text(found: Found) -> Text:
-    """What the slip says. Raises Refused `prescription.not_the_holder` where this reader is not told."""
+    """Return the decrypted prescription.
+
+    Raises Refused `prescription.not_the_holder` if the caller may not read it.
+    """
     if found.text is None:
         raise contract.NOT_THE_HOLDER()
     return found.text
@@ -390,7 +417,7 @@ def _require_fillable(found: Found, time_ms: int) -> None:
 def _giving(
     session: Session, found: Found, dispenses: Sequence[Dispense], amount: Decimal | None, time_ms: int
 ) -> tuple[Note, Decimal]:
-    """The note with what is given, and how much that is. Raises RefusedByReader."""
+    """Validate a dispensing, and return the updated dispensing record and the quantity. Raises RefusedByReader."""
     _require_fillable(found, time_ms)
     text, before = _text(found), found.note or Note()
     with reading():
@@ -429,13 +456,14 @@ def _sealed(found: Found, note: Note) -> bytes:
 
 
 def _parts(found: Found, amount: Decimal) -> int:
-    """The parts that the ledger takes for it. Raises Refused `prescription.no_amount`."""
+    """Convert a dispensed quantity to ledger parts. Raises Refused `prescription.no_amount`."""
     limits, noted = _text(found).limits, found.noted
     share = amounts.parts_of(amount, limits.total)
     if not share:
         raise NO_AMOUNT(f"{amounts.written(amount)} of {amounts.written(limits.total)}")
     after = (found.given or Fraction(0)) + Fraction(amount)
-    if Fraction(limits.total) - after < amounts.given_of(1, limits.total):  # what is left would not count
+    # the remainder is less than one part
+    if Fraction(limits.total) - after < amounts.given_of(1, limits.total):
         share = amounts.parts_of(max(after, Fraction(limits.total)), limits.total) - found.parts
     elif noted is not None:
         share = amounts.told_of(after, limits, found.slip.document_key) - found.parts

@@ -1,19 +1,19 @@
-"""Prescriptions: what was prescribed is given once, wherever the patient takes it, and no node learns what it was.
+"""Prescriptions: each one is dispensed at most once, at any pharmacy, and no node learns its content.
 
-A *slip* is a prescription of one medicine as the chain knows it: which institution issued it, which pharmacy holds it,
-how much of the whole is left, until when. Patient, doctor, medicine and amount are in a sealed text off the chain, of
-which its digest stands here. Whoever has the slip's secret (a wallet, or the paper that a pharmacy is shown) speaks for
-this one slip with a key of its own, inside the transaction of an institution.
+A *slip* is the on-chain record of a prescription for one medicine: its issuer, the pharmacy that holds it, the
+remaining fraction and the expiry. The patient, prescriber, medicine and quantity are encrypted off-chain, and the
+slip holds their digest. The holder of the slip's secret (in a wallet or on paper) authorises operations with a key
+for this slip alone, and an institution relays them.
 
-An amount would say the medicine to whoever knows the packs. So every slip is `WHOLE` parts, with all its refills, and
-the clients turn amounts into parts.
+A quantity could identify the medicine by its pack size. Every slip therefore consists of `WHOLE` parts, including
+all refills, and clients convert quantities to parts.
 
-A slip is found by its *name*, and has another one for each operation: an operation shows the present name, and says
-under which *place* (the name's hash) the slip stands from then on. Names follow from the slip's secret, so whoever has
-that finds it. What was sent again, or was decided on what has changed since, is refused.
+A slip is looked up by a single-use *name*. Each operation reveals the current name and moves the slip to a new
+state key (*place*), which is the hash of the next name. Names are derived from the secret, so its holder can always
+find the slip. A replayed operation, or one based on stale state, is rejected.
 
-Who moves a slip could put it where nobody has the name. So the place itself serves as a name too, and the event of each
-move has the place that was left among its subjects: whoever knows where the slip stood finds where it stands.
+A sender could move a slip to a key whose name is unknown. The key itself is therefore accepted as a name, and each
+move emits an event that is indexed by the previous key, so any party that knew the old key can follow.
 """
 
 from __future__ import annotations
@@ -41,28 +41,32 @@ from consilium.contracts.api import (
 from consilium.ledger.api import OperationContext, StateReader, Tag, codec
 
 WHOLE: Final = 720_720
-"""The parts of every prescription: all numbers up to 16 divide it."""
+"""The number of parts in every prescription. It is divisible by every number up to 16."""
 LIFETIME_MS_MAX: Final = 732 * DAY_MS
 FILLS_MAX: Final = 255
 TRANSFERS_MAX: Final = 255
 SILENT_MS: Final = 30 * DAY_MS
-"""A pharmacy that did nothing with a slip for so long can be made to let go."""
+"""How long a pharmacy can hold a slip without activity before it can be forced to release it."""
 KEPT_MS: Final = 30 * DAY_MS
-"""A slip stays for so long after its end: what nobody picked up is taken back."""
+"""How long a slip is retained after it expires, so that an uncollected dispensing can be reversed."""
 USED_WITHIN_MS: Final = 400 * DAY_MS
-"""That a slip was filled can be relied on for so long, by whoever pays."""
+"""How long a payer can rely on the attestation of a dispensing."""
 CLEARED_MAX: Final = 64
 NO_TEXT: Final = bytes(32)
-"""Stands for the sealed text of a slip that the patient deleted."""
+"""The placeholder digest for a prescription that the patient has deleted."""
 NO_NAME: Final = bytes(ID_BYTES)
-"""What the slip's key signs instead of names where it cannot know them."""
+"""The placeholder that the slip's key signs when the current names are unknown."""
 
 _PLACE: Final = Tag("consilium/prescription/place/1")
 
-SHARE: Final = fields.Why("a share of the whole: every prescription has the same, so it names no amount")
-NAME: Final = fields.Why("a name that serves once: it names neither the patient nor the slip's past")
-TEXT: Final = fields.Why("a tagged hash of a sealed text: whoever holds the slip is given that very text")
-MAY: Final = fields.Why("what an institution or its staff may do: whoever fills relies on it")
+SHARE: Final = fields.Why(
+    "a fraction of a total that is the same for every prescription, so it reveals no quantity"
+)
+NAME: Final = fields.Why("a single-use name that reveals neither the patient nor the slip's history")
+TEXT: Final = fields.Why("a tagged hash of an encrypted text, so that readers can verify what they fetch")
+MAY: Final = fields.Why(
+    "the activity that an institution or practitioner is accredited for: pharmacies rely on it"
+)
 
 Name = Annotated[codec.Bytes16, NAME]
 Place = Annotated[codec.Bytes16, NAME]
@@ -73,13 +77,14 @@ Task = Literal["dispense", "prescribe"]
 State = Literal["cancelled", "claimed", "deleted", "filled", "issued", "replaced"]
 
 
-# --- bodies ---------------------------------------------------------------------------------------------------------
+# --- operation bodies -------------------------------------------------------------------------------------------------
 
 
 class Accredit(codec.Wire, frozen=True):
-    """`prescription.accredit`: by an institution with the role `issuer`, that another institution or one of its staff
-    may prescribe or dispense; said again, with a new end. An end that is over takes it back. While it holds, no other
-    issuer changes it."""
+    """`prescription.accredit`: an institution with the `issuer` role accredits another institution or its practitioner
+    to prescribe or dispense. Repeating it changes the end, and an end in the past revokes it. No other issuer can
+    change an accreditation while it is valid.
+    """
 
     subject: fields.Who
     task: Annotated[Task, MAY]
@@ -87,9 +92,12 @@ class Accredit(codec.Wire, frozen=True):
 
 
 class Issue(codec.Wire, frozen=True):
-    """`prescription.issue`: by an institution that may prescribe. `key` is made for this slip alone. At most `most`
-    parts are given at one time, and so many again `every_ms` later; `fills` and `transfers` say how often. All times
-    are whole days: an exact one would tie together what was written at one sitting."""
+    """`prescription.issue`: an accredited institution issues a slip with its own `key`.
+
+    At most `most` parts can be dispensed in each interval of `every_ms`. `fills` and `transfers` limit the number
+    of those operations. All times are whole days, because exact times would link prescriptions that were written
+    together.
+    """
 
     place: Place
     key: fields.SigningKey
@@ -103,7 +111,7 @@ class Issue(codec.Wire, frozen=True):
 
 
 class Claim(codec.Wire, frozen=True):
-    """`prescription.claim`: by the pharmacy that the slip's key names."""
+    """`prescription.claim`: the pharmacy that the slip's signature names takes exclusive hold of the prescription."""
 
     name: Name
     next: Place
@@ -111,7 +119,7 @@ class Claim(codec.Wire, frozen=True):
 
 
 class Report(codec.Wire, frozen=True):
-    """`prescription.report`: by the pharmacy that holds it: what is being given, before it is filled."""
+    """`prescription.report`: the holding pharmacy reports what it is preparing to dispense."""
 
     name: Name
     next: Place
@@ -119,8 +127,11 @@ class Report(codec.Wire, frozen=True):
 
 
 class Fill(codec.Wire, frozen=True):
-    """`prescription.fill`: by the pharmacy that holds it. `note` is a sealed text of what was given, or None where that
-    was reported. `fact` names the filling for whoever pays."""
+    """`prescription.fill`: the holding pharmacy dispenses some parts.
+
+    `note` is the digest of the encrypted dispensing record, or None to use the reported one. `fact` is the subject
+    of an attestation for the payer.
+    """
 
     name: Name
     next: Place
@@ -130,8 +141,11 @@ class Fill(codec.Wire, frozen=True):
 
 
 class Release(codec.Wire, frozen=True):
-    """`prescription.release`: by the pharmacy that holds it. If that did nothing for thirty days, or may not dispense
-    any more, by the institution that issued it, or by any member with the word of the slip's key."""
+    """`prescription.release`: the holding pharmacy releases the slip.
+
+    If it has been inactive for 30 days or has lost its accreditation, the issuer can do so, and so can any member
+    with the slip's signature.
+    """
 
     name: Name
     next: Place
@@ -139,7 +153,7 @@ class Release(codec.Wire, frozen=True):
 
 
 class Transfer(codec.Wire, frozen=True):
-    """`prescription.transfer`: by the pharmacy that holds it, to another."""
+    """`prescription.transfer`: the holding pharmacy transfers the slip to another pharmacy."""
 
     name: Name
     next: Place
@@ -147,8 +161,10 @@ class Transfer(codec.Wire, frozen=True):
 
 
 class Reverse(codec.Wire, frozen=True):
-    """`prescription.reverse`: by the pharmacy that gave of it last, of that alone: nobody picked it up. All is as if it
-    had not been given. A filling that somebody paid for stands."""
+    """`prescription.reverse`: the pharmacy that made the last dispensing undoes it because it was not collected.
+
+    Only the last dispensing can be reversed, and not after it has been paid for.
+    """
 
     name: Name
     next: Place
@@ -156,24 +172,26 @@ class Reverse(codec.Wire, frozen=True):
 
 
 class Hold(codec.Wire, frozen=True):
-    """`prescription.hold`: by the institution that issued it. Nothing is given until it resumes, not even by a pharmacy
-    that holds the slip."""
+    """`prescription.hold`: the issuer suspends the prescription. Even the holding pharmacy cannot dispense it."""
 
     name: Name
     next: Place
 
 
 class Resume(codec.Wire, frozen=True):
-    """`prescription.resume`: by the institution that issued it."""
+    """`prescription.resume`: the issuer lifts a hold on the prescription."""
 
     name: Name
     next: Place
 
 
 class Cancel(codec.Wire, frozen=True):
-    """`prescription.cancel`: while a pharmacy holds it, by that pharmacy. Else by the institution that issued it (which
-    may say that it is `replaced`), or by any member with the word of the slip's key, which deletes one that is filled.
-    What was given stands."""
+    """`prescription.cancel`: end a prescription.
+
+    While a pharmacy holds it, only that pharmacy can. Otherwise the issuer can (optionally as `replaced`), and so
+    can any member with the slip's signature, which deletes a fully dispensed prescription. Past dispensings remain
+    valid.
+    """
 
     name: Name
     next: Place
@@ -182,9 +200,11 @@ class Cancel(codec.Wire, frozen=True):
 
 
 class Supply(codec.Wire, frozen=True):
-    """`prescription.supply`: by an institution that may dispense, and gave it in an emergency without asking, with the
-    word of the slip's key. It always stands; what was more than was left is counted as `over`. Offline nobody knows the
-    slip's present name: the key signs `NO_NAME` for `name` and `next`."""
+    """`prescription.supply`: an accredited pharmacy records an offline emergency supply, with the slip's signature.
+
+    It is always accepted, and any excess is counted in `over`. The current name is unknown offline, so the key
+    signs `NO_NAME` for `name` and `next`.
+    """
 
     name: Name
     next: Place
@@ -194,8 +214,10 @@ class Supply(codec.Wire, frozen=True):
 
 
 class Clear(codec.Wire, frozen=True):
-    """`prescription.clear`: by anybody, of slips that ended thirty days ago, by name or place. Others are left
-    alone."""
+    """`prescription.clear`: any member deletes slips that expired at least 30 days ago, by name or state key.
+
+    Other slips in the list are skipped.
+    """
 
     names: Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=CLEARED_MAX), NAME]
 
@@ -204,15 +226,18 @@ class Clear(codec.Wire, frozen=True):
 
 
 class Accredited(codec.Wire, frozen=True):
-    """That somebody may do a task. Subject and task are the key."""
+    """An accreditation with its issuer and end time, keyed by subject and task."""
 
     issuer: fields.Who
     not_after: fields.Instant
 
 
 class Given(codec.Wire, frozen=True):
-    """What was given last, and can be taken back: `parts` of those that were left and `over` beyond them; how `ready`,
-    `again_ms` and `fills` were before; and the fact that was made of it."""
+    """The last dispensing, with the data needed to reverse it.
+
+    `parts` came from the remainder and `over` exceeded it. `ready`, `again_ms` and `fills` are the slip's previous
+    values. `fact` is the subject of its attestation.
+    """
 
     pharmacy: fields.Who
     parts: Parts
@@ -224,8 +249,11 @@ class Given(codec.Wire, frozen=True):
 
 
 class Slip(codec.Wire, frozen=True):
-    """A slip in state. `ready` parts can be given now, and `most` again from `again_ms` on. `acted_ms` is when the
-    pharmacy that holds it last did something. `note` says all that was given so far, `reported` what is being given."""
+    """The ledger state of a prescription.
+
+    `ready` parts can be dispensed now, and `most` parts again from `again_ms`. `acted_ms` is the holding pharmacy's
+    last activity. `note` is the digest of the dispensing record, and `reported` that of a pending dispensing.
+    """
 
     state: Annotated[State, fields.CLOSED]
     stopped: Annotated[bool, fields.CLOSED]
@@ -250,105 +278,128 @@ class Slip(codec.Wire, frozen=True):
 
 
 class Changed(codec.Wire, frozen=True):
-    """The data of `prescription.changed`: where the slip stands from now on, and in which state. Whoever has its secret
-    knows which it is."""
+    """The data of `prescription.changed`: the slip's new state key and status.
+
+    Its secret's holder can recognise it.
+    """
 
     place: Place
     state: Annotated[State, fields.CLOSED]
 
 
-# --- refusals -------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 ACCREDITED_BY_ANOTHER: Final = Refusal(
     "prescription.accredited_by_another",
-    "Another issuer says so already, and answers for it.",
-    "Ask that issuer, or wait until its word ends.",
+    "Another issuer has already granted this accreditation and is responsible for it.",
+    "Ask that issuer to change it, or wait until it expires.",
 )
 BAD_LIMITS: Final = Refusal(
     "prescription.bad_limits",
-    "The limits contradict each other, or lie in the past or too far ahead.",
-    "Compare the first and last day; a prescription lasts two years at most.",
+    "The prescription's dates or limits are inconsistent, in the past, or too far ahead.",
+    "Check the first and last day. A prescription can be valid for at most two years.",
 )
 BEFORE_ITS_TIME: Final = Refusal(
-    "prescription.before_its_time", "Its first day has not come.", "The slip says from when on."
+    "prescription.before_its_time",
+    "The prescription is not valid yet.",
+    "Wait until the start date on the prescription.",
 )
 CANCELLED: Final = Refusal(
-    "prescription.cancelled", "The prescription was cancelled.", "Ask the doctor for another."
+    "prescription.cancelled", "The prescription was cancelled.", "Ask the prescriber for a new prescription."
 )
 DELETED: Final = Refusal(
-    "prescription.deleted", "The patient deleted it after it was filled.", "Ask the doctor for another."
+    "prescription.deleted",
+    "The patient deleted the prescription after it was dispensed.",
+    "Ask the prescriber for a new prescription.",
 )
 MORE_THAN_PRESCRIBED: Final = Refusal(
     "prescription.more_than_prescribed",
-    "It is more than is left, or than is given at one time.",
-    "Give less.",
+    "The quantity exceeds what remains on the prescription or what is allowed in one fill.",
+    "Dispense a smaller quantity.",
 )
 NOTHING_REPORTED: Final = Refusal(
-    "prescription.nothing_reported", "Nobody said what was given.", "Fill with what was given."
+    "prescription.nothing_reported",
+    "No quantity was given, and no pending dispensing has been reported.",
+    "Repeat the fill with the dispensed quantity.",
 )
 NOTHING_TO_CLEAR: Final = Refusal(
     "prescription.nothing_to_clear",
-    "None of these slips ended thirty days ago.",
-    "Wait: what is given in an emergency, or taken back, needs the slip for so long.",
+    "None of these prescriptions expired at least 30 days ago.",
+    "Try again later. Prescriptions are kept for 30 days to allow for emergency supplies and reversals.",
 )
 NOTHING_TO_REVERSE: Final = Refusal(
     "prescription.nothing_to_reverse",
-    "This pharmacy did not give the last portion, or took it back.",
-    "Only the newest filling can be taken back. Ask the doctor for another prescription.",
+    "The last dispensing was not made by this pharmacy, or it has already been reversed.",
+    "Only the last dispensing can be reversed. Ask the prescriber for a new prescription.",
 )
 NOT_ACCREDITED: Final = Refusal(
     "prescription.not_accredited",
-    "No issuer says that this institution, or this person, may do so, or not any more.",
-    "Ask an institution with the role issuer (`consilium prescription accredit`).",
+    "The institution or practitioner has no valid accreditation to prescribe or dispense.",
+    "Ask an institution with the issuer role to run `consilium prescription accredit`.",
 )
 NOT_SIGNED_FOR: Final = Refusal(
     "prescription.not_signed_for",
-    "The word of the slip's key is missing, or names nobody who may hand it in.",
-    "Let whoever has the slip sign, for the pharmacy by its id.",
+    "The operation lacks the slip's signature, or the signature does not name a pharmacy.",
+    "Ask the holder of the slip to sign for this pharmacy's id.",
 )
 NOT_THE_HOLDER: Final = Refusal(
     "prescription.not_the_holder",
     "This pharmacy does not hold the prescription.",
-    "Claim it first; if another pharmacy holds it, that one must let go.",
+    "Claim it first. If another pharmacy holds it, that pharmacy must release it.",
 )
 NOT_THE_PRESCRIBER: Final = Refusal(
     "prescription.not_the_prescriber",
-    "Only the institution that issued a prescription changes it.",
-    "Ask that institution.",
+    "Only the institution that issued a prescription can change it.",
+    "Ask the issuing institution to make the change.",
 )
 ON_HOLD: Final = Refusal(
-    "prescription.on_hold", "The doctor stopped it for the moment.", "Ask the institution that issued it."
+    "prescription.on_hold",
+    "The prescriber has put the prescription on hold.",
+    "Contact the institution that issued it.",
 )
 PAID_FOR: Final = Refusal(
     "prescription.paid_for",
-    "Somebody relied on this filling already, to pay for it.",
-    "Settle that with whoever paid; the doctor prescribes anew what the patient still needs.",
+    "This dispensing cannot be reversed because it has already been used as evidence for a payment.",
+    "Settle it with the payer. The prescriber can issue a new prescription for what the patient still needs.",
 )
 PAST_ITS_END: Final = Refusal(
-    "prescription.past_its_end", "Its last day is over.", "Ask the doctor for another prescription."
+    "prescription.past_its_end", "The prescription has expired.", "Ask the prescriber for a new prescription."
 )
 PLACE_TAKEN: Final = Refusal(
-    "prescription.place_taken", "A slip stands there already.", "Draw another secret."
+    "prescription.place_taken",
+    "A prescription is already stored under this key.",
+    "Generate a new slip and try again.",
 )
 REPLACED: Final = Refusal(
-    "prescription.replaced", "The doctor replaced it by another prescription.", "Ask for the newer slip."
+    "prescription.replaced",
+    "The prescriber has replaced this prescription with another.",
+    "Ask the patient for the newer slip.",
 )
 TOO_EARLY: Final = Refusal(
-    "prescription.too_early", "The time between two fillings is not over.", "The message says when it is."
+    "prescription.too_early",
+    "The minimum interval since the last fill has not passed.",
+    "Wait until the time that the message gives.",
 )
 TOO_OFTEN: Final = Refusal(
     "prescription.too_often",
-    "It was filled or transferred as often as allowed.",
-    "The pharmacy that holds it gives the rest, or the doctor prescribes anew.",
+    "The prescription has been filled or transferred the maximum number of times.",
+    "The pharmacy that holds it can dispense the rest, or the prescriber can issue a new prescription.",
 )
 UNKNOWN: Final = Refusal(
     "prescription.unknown",
-    "No slip has this name: somebody acted on it meanwhile, it is gone after its end, or it is of another network.",
-    "Look at the slip again (`consilium prescription show`). If there is none, ask whoever issued it.",
+    "The prescription was not found: it has just changed, has been removed after expiry, or belongs to "
+    "another network.",
+    "Check it again with `consilium prescription show`. If it is still not found, contact the prescriber.",
 )
-USED_UP: Final = Refusal("prescription.used_up", "Everything was given.", "Ask the doctor for another.")
+USED_UP: Final = Refusal(
+    "prescription.used_up",
+    "The prescription has been dispensed in full.",
+    "Ask the prescriber for a new prescription.",
+)
 WITH_A_PHARMACY: Final = Refusal(
-    "prescription.with_a_pharmacy", "A pharmacy is at work on it.", "That pharmacy fills it, or lets go."
+    "prescription.with_a_pharmacy",
+    "A pharmacy has claimed this prescription.",
+    "That pharmacy must dispense or release it.",
 )
 
 ACCREDITED: Final = application_slot("prescription", "accredited", (ID_BYTES, 1), Accredited, 32)
@@ -365,21 +416,23 @@ _TASKS: Final[dict[str, bytes]] = {"dispense": b"\x00", "prescribe": b"\x01"}
 _ENDED: Final = ("cancelled", "deleted", "filled", "replaced")
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries for other modules ----------------------------------------------------------------------------------------
 
 
 def place_of(name: bytes) -> bytes:
-    """Where the slip of this name stands (16 bytes)."""
+    """Return the 16-byte state key of the slip with this name."""
     return bytes(_PLACE.digest(name)[:ID_BYTES])
 
 
 def may(state: StateReader, subject: bytes, task: Task, time_ms: int) -> bool:
-    """Whether somebody who stands may prescribe or dispense, by the word of an issuer who still is one."""
+    """Return whether the subject is active and has a valid accreditation for the task."""
     return identity.standing(state, subject) is None and accredited(state, subject, task, time_ms)
 
 
 def accredited(state: StateReader, subject: bytes, task: Task, time_ms: int) -> bool:
-    """Whether an issuer who still is one says so, whatever became of the subject: who left has prescribed before."""
+    """Return whether a current issuer accredits the subject, even an inactive one, whose past prescriptions stay
+    valid.
+    """
     known = ACCREDITED.get(state, subject, _TASKS[task])
     return (
         known is not None
@@ -389,7 +442,7 @@ def accredited(state: StateReader, subject: bytes, task: Task, time_ms: int) -> 
 
 
 def find(state: StateReader, name: bytes) -> tuple[bytes, Slip] | None:
-    """Where the slip of this name stands, and the slip; a place is as good as a name."""
+    """Look up a slip by its name or its state key. Return the key and the slip, or None."""
     for place in (place_of(name), name):
         slip = SLIPS.get(state, place)
         if slip is not None:
@@ -398,7 +451,7 @@ def find(state: StateReader, name: bytes) -> tuple[bytes, Slip] | None:
 
 
 def require_givable(slip: Slip, parts: int, time_ms: int) -> Slip:
-    """The slip with so many parts taken from it, whoever does it. Raises a refusal that says what is in the way."""
+    """Return the slip after dispensing `parts`, without checking the sender. Raises Refused if that is not allowed."""
     _require_live(slip, time_ms)
     if parts > slip.left or parts > slip.most:
         raise MORE_THAN_PRESCRIBED(f"{slip.left} of {WHOLE} parts are left, {slip.most} at a time")
@@ -408,7 +461,7 @@ def require_givable(slip: Slip, parts: int, time_ms: int) -> Slip:
 
 
 def require_claimable(slip: Slip, time_ms: int) -> None:
-    """That a pharmacy can take it on now. Raises a refusal that says what is in the way."""
+    """Check that a pharmacy can claim the slip now. Raises Refused with the reason if not."""
     _require_live(slip, time_ms)
     if slip.pharmacy is not None:
         raise WITH_A_PHARMACY()
@@ -437,8 +490,10 @@ def _require_live(slip: Slip, time_ms: int) -> None:
 
 
 def _given(slip: Slip, parts: int, time_ms: int) -> Slip:
-    """Of what is ready first; beyond that a new portion begins, if it is time. What was given in an emergency takes the
-    rest of the portion with it, and puts off none of those to come."""
+    """Deduct parts from the current portion, starting a new portion if they exceed it and the interval has passed.
+
+    An emergency supply uses up the rest of the current portion but does not delay later ones.
+    """
     ready, again_ms = slip.ready, slip.again_ms
     if parts > ready and time_ms >= again_ms:
         ready, again_ms = slip.most, time_ms + slip.every_ms
@@ -460,7 +515,7 @@ def _accredit(body: Accredit, context: OperationContext) -> None:
         or context.sender in (body.subject, subject.sponsor)
     ):
         raise NOT_ACCREDITED(
-            "an issuer accredits other institutions and their staff, neither itself nor its own"
+            "an issuer can accredit only other institutions and their staff, not itself or its own staff"
         )
     key = (body.subject, _TASKS[body.task])
     known = ACCREDITED.get(state, *key)
@@ -501,7 +556,7 @@ def _issue(body: Issue, context: OperationContext) -> None:
 
 def _require_limits(body: Issue, time_ms: int) -> None:
     if any(one % DAY_MS for one in (body.from_ms, body.until_ms, body.every_ms)):
-        raise BAD_LIMITS("times are whole days")
+        raise BAD_LIMITS("times must be whole days")
     if not max(body.from_ms, time_ms) < body.until_ms <= time_ms + LIFETIME_MS_MAX:
         raise BAD_LIMITS(f"from {body.from_ms} until {body.until_ms} ms")
     if body.every_ms > LIFETIME_MS_MAX:
@@ -548,11 +603,11 @@ def _fill(body: Fill, context: OperationContext) -> None:
 def _release(body: Release, context: OperationContext) -> None:
     slip = _known(body.name, context)
     if slip.pharmacy is None:
-        raise NOT_THE_HOLDER("nobody holds it")
+        raise NOT_THE_HOLDER("no pharmacy holds it")
     if slip.pharmacy != context.sender:
         silent = context.time_ms >= slip.acted_ms + SILENT_MS
         if not silent and may(context.state, slip.pharmacy, "dispense", context.time_ms):
-            raise WITH_A_PHARMACY(f"it acted at {slip.acted_ms} ms")
+            raise WITH_A_PHARMACY(f"it was last active at {slip.acted_ms} ms")
         if slip.clinic != context.sender:
             _require_word(body, slip, "prescription.release", context)
     _move(body, _let_go(slip), context)
@@ -607,7 +662,8 @@ def _cancel(body: Cancel, context: OperationContext) -> None:
     slip = _known(body.name, context)
     if body.act is not None:
         _require_word(body, slip, "prescription.cancel", context)
-        if slip.state == "filled":  # it stays without its texts: who gave in an emergency can still say so
+        # keep the slip without its texts, so that an emergency supply can still be recorded
+        if slip.state == "filled":
             deleted = _let_go(slip, state="deleted")
             _move(body, msgspec.structs.replace(deleted, text=NO_TEXT, note=None), context)
             return
@@ -646,13 +702,13 @@ def _clear(body: Clear, context: OperationContext) -> None:
         context.state.delete(SLIPS.key(place))
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 _Moving = Claim | Report | Fill | Release | Transfer | Reverse | Hold | Resume | Cancel | Supply
 
 
 def _require_may(context: OperationContext, task: Task, who: bytes | None = None) -> None:
-    """The sender, or `who`, is an institution that may. Its staff are named in the sealed text alone."""
+    """Check that the sender or `who` is an institution accredited for the task. Staff appear only in private data."""
     subject = who or context.sender
     known = identity.IDENTITIES.get(context.state, subject)
     is_institution = known is not None and known.kind == identity.INSTITUTION
@@ -668,10 +724,13 @@ def _require_word(
     *,
     named: bool = False,
 ) -> None:
-    """The slip's key wants it. It serves once: who moves the slip could bring it back to where it was signed for. And
-    it is `named` for the sender where that one gains by it: others see it on its way."""
+    """Verify the slip's signature on an operation.
+
+    It is single-use, because a sender could move the slip back to the key for which it was signed. If the sender
+    benefits, the signature must name it (`named`), because others can see the signature in transit.
+    """
     if body.act is None:
-        raise NOT_SIGNED_FOR("the word of the slip's key is missing")
+        raise NOT_SIGNED_FOR("the slip's signature is missing")
     if named and body.act.carrier is None:
         raise NOT_SIGNED_FOR("it names no pharmacy")
     bare = msgspec.structs.replace(body, act=None)
@@ -688,7 +747,8 @@ def _known(name: bytes, context: OperationContext) -> Slip:
 def _held(name: bytes, context: OperationContext) -> Slip:
     slip = _known(name, context)
     if slip.pharmacy != context.sender:
-        _require_live(slip, context.time_ms)  # what nobody can fill any more, nobody need claim
+        # if it can no longer be dispensed, report that instead of asking for a claim
+        _require_live(slip, context.time_ms)
         raise NOT_THE_HOLDER()
     _require_may(context, "dispense")
     return slip
@@ -710,16 +770,16 @@ def _let_go(slip: Slip, state: State = "issued") -> Slip:
 
 
 def _done(slip: Slip) -> Slip:
-    """Filled once nothing is left, or no filling."""
+    """Mark the slip as filled if no parts or no fills remain."""
     over = slip.state not in _ENDED and not (slip.left and slip.fills)
     return _let_go(slip, state="filled") if over else slip
 
 
 def _move(body: _Moving, slip: Slip, context: OperationContext) -> None:
-    """The slip as it is from now on, where the body wants it; whoever knew where it was, or held it, is told.
+    """Store the updated slip under its next key, and emit an event for its issuer, its pharmacies and its old key.
 
-    A patient knows the places to come, and might have an accomplice fill them with other slips, so that the doctor
-    cannot stop this one. Then it stands at a place that nobody knows before.
+    A patient knows the future keys and could have an accomplice occupy them so that the prescriber cannot stop this
+    slip. If the key is taken, the slip moves to an unpredictable key instead.
     """
     found = find(context.state, body.name)
     if found is None:

@@ -1,4 +1,4 @@
-"""`consilium demo prescription`: one slip at two pharmacies at the same moment, and what the chain knows of it."""
+"""The `consilium demo prescription` demo: two pharmacies race to dispense one slip, and the chain learns little."""
 
 from __future__ import annotations
 
@@ -28,34 +28,33 @@ LEFT_CHARS: Final = 30
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo. Each step is printed after it has happened."""
     sessions, teller = stage.sessions, stage.teller
     doctor = await _accredited(sessions)
     teller.heading("A doctor prescribes")
     issued = await _issued(sessions[PRACTICE], doctor)
     teller.tell(
-        f"{DOCTOR} of {INSTITUTIONS[PRACTICE]} prescribes {ORDER.amount} of {ORDER.medicine} for {PATIENT}, an "
-        "invented patient. She gets a slip, on paper or on her phone:"
+        f"{DOCTOR} of {INSTITUTIONS[PRACTICE]} prescribes {ORDER.amount} of {ORDER.medicine} for {PATIENT}, "
+        "a fictional patient. She gets a slip, on paper or on her phone:"
     )
     teller.row(issued.slip.code)
-    teller.tell(
-        "This is what the slip says to whoever she shows it, and what every node of the network knows:"
-    )
+    teller.tell("Compare what a pharmacy reads from her slip with what every node in the network knows:")
     _compare(teller, issued)
 
-    teller.heading("She shows it at two pharmacies at once")
+    teller.heading("She presents it at two pharmacies at the same time")
     others = [sessions[LINDEN], sessions[HARBOUR]]
-    teller.tell("Both type the code in the same moment, and press the key to fill it:")
+    teller.tell("Both enter the code and try to dispense it at the same moment:")
     outcomes = await asyncio.gather(*(_filled(one, issued) for one in others))
     for name, (given, said) in zip(INSTITUTIONS[LINDEN : HARBOUR + 1], outcomes, strict=True):
         teller.answer(f"{name}: {said}", given)
     if [given for given, _ in outcomes].count(True) != 1:
         raise Refused("demo.failed", "not exactly one pharmacy filled it")
     teller.tell(
-        "No pharmacy asked the other, and there is no office that both ask: the four agree on who was first."
+        "The pharmacies did not contact each other or a central service. The four nodes agreed on which was "
+        "first."
     )
 
-    teller.heading("The doctor learns that it was fetched")
+    teller.heading("The doctor sees that it was dispensed")
     seen = status_text.seen(
         await client.show(sessions[PRACTICE], issued.slip.view), await sessions[PRACTICE].tip_ms()
     )
@@ -64,7 +63,7 @@ async def tell(stage: Stage) -> None:
 
 
 async def _accredited(sessions: Sequence[Session]) -> Wallet:
-    """The doctor, once the board has said who may do what."""
+    """Enrol the doctor, have the board accredit all parties, and return the doctor's wallet."""
     doctor, board = await demo_actors.practitioner(sessions[PRACTICE]), sessions[BOARD]
     end_ms = await board.tip_ms() + 365 * DAY_MS
     subjects: list[tuple[bytes, contract.Task]] = [
@@ -89,10 +88,10 @@ def _compare(teller: Teller, issued: Found) -> None:
     last_day = datetime.fromtimestamp((exact - 1) / 1000, UTC).date()
     pairs = [
         ("the slip says", "the chain knows"),
-        (PATIENT, f"a key that serves once: {slip.key.hex()[:8]}…"),
+        (PATIENT, f"a single-use key: {slip.key.hex()[:8]}…"),
         (ORDER.medicine, f"a digest: {slip.text.hex()[:8]}…"),
-        (str(ORDER.amount), "a whole, of which all is left"),
-        (f"until {last_day}", f"over by {until}"),
+        (str(ORDER.amount), "100% remains"),
+        (f"until {last_day}", f"expires by {until}"),
         (f"{DOCTOR}, {INSTITUTIONS[PRACTICE]}", INSTITUTIONS[PRACTICE]),
     ]
     for left, right in pairs:
@@ -100,7 +99,7 @@ def _compare(teller: Teller, issued: Found) -> None:
 
 
 async def _filled(pharmacy: Session, issued: Found) -> tuple[bool, str]:
-    """Whether this pharmacy gave it, and what its clerk reads."""
+    """Try to dispense the prescription. Return whether it succeeded and the message for the pharmacist."""
     now = datetime.fromtimestamp(await pharmacy.tip_ms() / 1000, UTC)
     dispenses = [typed_orders.dispense(None, ORDER.amount, now)]
     try:
@@ -111,4 +110,4 @@ async def _filled(pharmacy: Session, issued: Found) -> tuple[bool, str]:
         if not refusal.code.startswith("prescription."):
             raise
         return False, f"No. {refusal.entry.cause}"
-    return True, f"{ORDER.amount} given"
+    return True, f"{ORDER.amount} dispensed"

@@ -1,6 +1,6 @@
-"""What clients of prescriptions refuse beside the contract: before they sign, or once they opened what others sealed.
+"""Errors that the prescription client raises, either before it signs or after it decrypts another party's data.
 
-Where the contract has a code for the same reason, clients raise that one.
+If the contract has an error code for the same condition, the client raises that code instead.
 """
 
 from __future__ import annotations
@@ -11,103 +11,105 @@ from consilium.contracts.api import Refusal, declared
 
 AGAINST_THE_RULES: Final = Refusal(
     "prescription.against_the_rules",
-    "The rules of the country do not allow such a prescription.",
-    "The message names the rule. Prescribe otherwise, or say another country.",
+    "The country's prescribing rules do not allow this prescription.",
+    "Change the prescription to meet the rule that the message names, or choose another country's rules.",
 )
 BAD_CODE: Final = Refusal(
     "prescription.bad_code",
-    "This is no code of a slip: a letter is wrong, missing or too many.",
-    "Compare it with the slip, group by group, or scan the picture.",
+    "This is not a valid prescription code: a character is wrong, missing or extra.",
+    "Check each group of characters against the slip, or scan its QR code.",
 )
 BAD_DOCUMENT: Final = Refusal(
     "prescription.bad_document",
-    "This is no prescription or dispense in FHIR R4, or not what was asked for.",
+    "The file is not FHIR R4, or it does not contain the expected prescription or dispense.",
     "Export a MedicationRequest or MedicationDispense as FHIR R4, in JSON or XML. The message says what was found.",
 )
 BAD_MEMBER: Final = Refusal(
     "prescription.bad_member",
-    "A member of the FHIR resource cannot be used.",
-    "The message names the member: correct it in the system that wrote it.",
+    "An element of the FHIR resource is invalid or unsupported.",
+    "Correct the element that the message names, in the system that exported the resource.",
 )
 BAD_PERMIT: Final = Refusal(
     "prescription.bad_permit",
-    "This file is no patient's permit to claim a prescription.",
-    "Let the patient's wallet write it again, or take the slip's code.",
+    "This file is not a patient's permit to claim a prescription.",
+    "Ask the patient to create the permit again, or use the code on the slip.",
 )
 BAD_PRODUCT_NUMBER: Final = Refusal(
     "prescription.bad_product_number",
     "The product number has the wrong length.",
-    "Compare it with the package, or take it from the list of products.",
+    "Check it against the pack, or copy it from the product catalogue.",
 )
 BAD_RULES: Final = Refusal(
     "prescription.bad_rules",
-    "This is no file of rules for prescriptions, or one for a newer program.",
-    "Compare it with the files that come with the program, in applications/prescription/rules.",
+    "This is not a valid prescribing rules file, or it requires a newer release.",
+    "Compare it with the built-in files in applications/prescription/rules.",
 )
 GIVEN_ALREADY: Final = Refusal(
     "prescription.given_already",
-    "This was booked before.",
-    "Nothing is to be done. If more was given, say when that was, or book a MedicationDispense with an id of its own.",
+    "This dispensing has already been recorded.",
+    "No action is needed. To record a further dispensing, give its time or use a MedicationDispense with a "
+    "new id.",
 )
 GIVEN_MEANWHILE: Final = Refusal(
     "prescription.given_meanwhile",
-    "This pharmacy gave some of it within the last minute, after this command had begun or at another desk.",
-    "Look at what was given (`consilium prescription show`). If more is to be given, type the same again.",
+    "This pharmacy dispensed from this prescription in the last minute, after this command began or at "
+    "another counter.",
+    "Check what was dispensed with `consilium prescription show`. To dispense more, repeat the command.",
 )
 LOOK_ONLY: Final = Refusal(
     "prescription.look_only",
-    "This code lets its holder look at the prescription, and not speak for the patient.",
-    "Ask the patient for the slip itself, or to sign for this pharmacy.",
+    "This is a read-only code. It can show the prescription but cannot authorise anything for the patient.",
+    "Ask the patient for the slip itself, or for a permit for this pharmacy.",
 )
 NOT_SIGNED: Final = Refusal(
     "prescription.not_signed",
-    "No doctor signed it who works at the institution that issued it.",
-    "A pharmacy does not fill it, and asks that institution: there a doctor is enrolled first (`keys enrol`).",
+    "The prescription is not signed by a doctor who works at the issuing institution.",
+    "Do not dispense it. Contact that institution, which must first enrol the doctor with `keys enrol`.",
 )
 NO_AMOUNT: Final = Refusal(
     "prescription.no_amount",
-    "No amount is given, or one too small to count.",
-    "Say how much is given, in the prescription's unit.",
+    "The quantity is missing or too small to record.",
+    "Give the dispensed quantity in the prescription's unit.",
 )
 NO_REFILLS: Final = Refusal(
     "prescription.no_refills",
-    "Prescriptions of this kind are not refilled.",
-    "Prescribe without refills, and write another when it is needed.",
+    "This kind of prescription cannot have refills.",
+    "Prescribe it without refills, and issue a new prescription when it is needed.",
 )
 OTHER_PATIENT: Final = Refusal(
     "prescription.other_patient",
-    "What is given is booked for another patient than the prescription's.",
-    "Correct the dispense, or take the other patient's slip.",
+    "The dispense record is for a different patient from the prescription.",
+    "Correct the dispense record, or use the other patient's slip.",
 )
 OTHER_UNIT: Final = Refusal(
     "prescription.other_unit",
-    "The amount is in another unit than the prescription.",
-    "Say the amount in the prescription's unit.",
+    "The quantity is in a different unit from the prescription.",
+    "Give the quantity in the prescription's unit.",
 )
 REST_TOO_LATE: Final = Refusal(
     "prescription.rest_too_late",
-    "A part was given, and the time for the rest is over.",
-    "Ask the doctor for another prescription.",
+    "The prescription was partly dispensed, and the deadline for dispensing the rest has passed.",
+    "Ask the prescriber for a new prescription.",
 )
 SUBSTITUTION_FORBIDDEN: Final = Refusal(
     "prescription.substitution_forbidden",
-    "It is another product than prescribed, and the doctor allows no other.",
-    "Give the product that is prescribed, or ask the doctor for another prescription.",
+    "This is not the prescribed product, and the prescriber does not allow substitution.",
+    "Dispense the prescribed product, or ask the prescriber for a new prescription.",
 )
 TEXT_DIFFERS: Final = Refusal(
     "prescription.text_differs",
-    "The sealed text is damaged, or says something else than the ledger.",
-    "Do not fill it. Ask the institution that issued it.",
+    "The encrypted prescription is damaged or does not match the ledger.",
+    "Do not dispense it. Contact the institution that issued it.",
 )
 TOO_LONG: Final = Refusal(
     "prescription.too_long",
-    "The prescription's document is longer than a sealed text may be.",
-    "Leave out what the pharmacy does not need, such as pictures.",
+    "The prescription document exceeds the size limit for private data.",
+    "Remove anything that the pharmacy does not need, such as images.",
 )
 TOO_MANY_REFILLS: Final = Refusal(
     "prescription.too_many_refills",
-    "It has more refills than the rules of the country allow.",
-    "The message says how many there may be.",
+    "The prescription has more refills than the country's rules allow.",
+    "Reduce the refills to the number that the message gives.",
 )
 
 REFUSALS: Final = declared(

@@ -4,7 +4,7 @@ from consilium.appkit import Application, Store
 
 APPLICATION = Application(
     name="prescription",
-    summary="Prescriptions that are filled once, at any pharmacy of the network.",
+    summary="Prescriptions that can be dispensed only once, at any pharmacy in the network.",
     contracts=("contract",),
     client="client",
     commands="cli.commands",

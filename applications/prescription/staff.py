@@ -1,7 +1,7 @@
-"""What staff do with prescriptions at the portal, in the name of their pharmacy (`appkit.staff_actions`).
+"""Portal actions with which staff handle prescriptions on behalf of their pharmacy (`appkit.staff_actions`).
 
-An issuer has said of the institution that it may dispense, and of the person too: not everybody who works there hands
-out medicines. What the page shows has a number, and an act is on that: who presses twice, or at two desks, gives once.
+Both the institution and the person must be accredited to dispense, because not all staff may hand out medicines.
+Each action quotes the version number that the page showed, so a double click or two counters dispense only once.
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ Code = Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
 
 
 class Look(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`slip` is a code, or the link that a scanner reads."""
+    """A request that identifies a prescription. `slip` is its code or scanned link."""
 
     slip: Code
 
 
 class On(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A slip as the page shows it."""
+    """A request that identifies a prescription and the version that the page showed."""
 
     slip: Code
     number: Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Filling(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """So much, in the prescription's unit; empty for all that can be given now."""
+    """A request to dispense. `amount` is in the prescription's unit, or empty for all that is available now."""
 
     slip: Code
     number: Annotated[int, msgspec.Meta(ge=0)]
@@ -54,19 +54,21 @@ class Filling(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Order(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What a patient sent: the text of a permit's file."""
+    """A request with the text of a permit file that a patient sent."""
 
     permit: Annotated[str, msgspec.Meta(max_length=permits.PERMIT_BYTES_MAX)]
 
 
 class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Nothing is asked."""
+    """A request without parameters."""
 
 
 class Shown(msgspec.Struct, frozen=True):
-    """A prescription as the page shows it. `is_held`: this pharmacy is at work on it; `is_last`: it gave last, and can
-    take that back; `is_whole`: the code speaks for the patient. `how` is the dosage as text, and `dosage` has
-    its FHIR elements."""
+    """A prescription as the portal shows it.
+
+    `is_held` means that this pharmacy holds it, `is_last` that it made the last dispensing and can reverse it, and
+    `is_whole` that the code can sign. `how` is the dosage as text, and `dosage` has its FHIR elements.
+    """
 
     slip: str
     number: int
@@ -79,19 +81,19 @@ class Shown(msgspec.Struct, frozen=True):
 
 
 class Waiting(msgspec.Struct, frozen=True):
-    """One that this pharmacy is at work on, as it was seen last."""
+    """A prescription that this pharmacy holds, in its last known state."""
 
     slip: str
     seen: Seen
 
 
 async def look(desk: Desk, asked: Look) -> Shown:
-    """What can be given of a prescription."""
+    """Show a prescription and what can be dispensed from it."""
     return await _shown(await _counter(desk), slips.read(asked.slip))
 
 
 async def fill(desk: Desk, asked: Filling) -> Shown:
-    """Give all that can be given, or a part. Then any pharmacy can give the rest."""
+    """Dispense all or part of a prescription, then release it so that any pharmacy can dispense the rest."""
     here, slip = await _counter(desk), slips.read(asked.slip)
     given = Given(typed_orders.amount(asked.amount) if asked.amount else None, None)
 
@@ -100,13 +102,13 @@ async def fill(desk: Desk, asked: Filling) -> Shown:
         return await given.by(client.fill, here, found, keep)
 
     await here.act(slip.code, give)
-    with suppress(Refused):  # it is filled, or this pharmacy keeps it and is shown that
+    with suppress(Refused):  # it is fully dispensed, or this pharmacy still holds it and the page shows that
         await client.release(here.session, slip)
     return await _shown(here, slip)
 
 
 async def reverse(desk: Desk, asked: On) -> Shown:
-    """Take back what this pharmacy gave last."""
+    """Reverse this pharmacy's last dispensing."""
     here, slip = await _counter(desk), slips.read(asked.slip)
 
     async def back(found: Found, keep: Keep) -> Found:
@@ -118,21 +120,21 @@ async def reverse(desk: Desk, asked: On) -> Shown:
 
 
 async def release(desk: Desk, asked: Look) -> Shown:
-    """Let go of one that was ordered and not fetched."""
+    """Release a prescription that was ordered but not collected."""
     here, slip = await _counter(desk), slips.read(asked.slip)
     await here.act(slip.code, lambda found, keep: client.release(here.session, found))
     return await _shown(here, slip)
 
 
 async def order(desk: Desk, asked: Order) -> Shown:
-    """Take on what a patient ordered from afar."""
+    """Claim a prescription that a patient ordered remotely with a permit."""
     here, permit = await _counter(desk), permits.read(asked.permit.encode())
     await here.act(permit.view.code, lambda found, keep: client.claim(here.session, permit, keep=keep))
     return await _shown(here, permit.view)
 
 
 async def held(desk: Desk, asked: Nothing) -> list[Waiting]:
-    """What this pharmacy is at work on, by the patients' names."""
+    """List the prescriptions that this pharmacy holds, sorted by patient name."""
     here = await _counter(desk)
     all_kept = await asyncio.to_thread(lambda: list(here.folder.each()))
     own = here.session.identity.hex()
@@ -161,7 +163,7 @@ async def _counter(desk: Desk) -> Counter:
 
 def _require_newest(found: Found, number: int) -> None:
     if found.number != number:
-        raise GIVEN_MEANWHILE("somebody acted on it since it was shown")
+        raise GIVEN_MEANWHILE("the prescription has changed since it was shown")
 
 
 async def _shown(here: Counter, slip: View) -> Shown:

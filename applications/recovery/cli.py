@@ -1,4 +1,4 @@
-"""`consilium recovery`: a new key for a patient who lost every key, by guardians."""
+"""The `consilium recovery` commands, with which guardians give a new key to a patient who has lost all keys."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ app = group()
 
 
 class Offer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the patient hands to a guardian, as a file."""
+    """The file that the patient gives to a guardian: the new public keys and a proof of possession."""
 
     patient: Hex16
     key: Hex32
@@ -46,7 +46,7 @@ class Offer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def _offered(
-    offer_file: Annotated[Path, argument("OFFER", "What the patient wrote.")],
+    offer_file: Annotated[Path, argument("OFFER", "The patient's file from `consilium recovery offer`.")],
 ) -> ProposeRecovery:
     return ProposeRecovery(*map(bytes, astuple(read_json(offer_file, Offer))))
 
@@ -71,11 +71,11 @@ async def offer(
     fresh: Annotated[Wallet, Made(_fresh)],
     out: Annotated[Path, variant(options.OutFile, parser=None)],
 ) -> Answer:
-    """Write what a guardian proposes: the public keys of the patient's fresh wallet, signed for by it."""
+    """Write the signed public keys of the patient's new wallet to a file for a guardian to propose."""
     made = await client.offer(session, patient, fresh)
     offered = {name: getattr(made, name).hex() for name in Offer.__struct_fields__}
     write_json(out, offered)
-    return Answer({"file": str(out), **offered}, f"{out}: hand it to a guardian")
+    return Answer({"file": str(out), **offered}, f"{out}: give it to a guardian")
 
 
 @app.command(
@@ -83,11 +83,11 @@ async def offer(
 )
 @signed(by=anybody)
 async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_offered)]) -> Answer:
-    """Propose the offered key, as a guardian. Be sure that it is the patient who offers it."""
+    """Propose the patient's new key, as a guardian. Check first that the file really comes from the patient."""
     done = await client.propose(session, offered)
     return Answer(
         {"patient": offered.patient.hex(), "key": offered.key.hex(), **committed(done)},
-        f"key {offered.key.hex()} is proposed: the other guardians approve it",
+        f"key {offered.key.hex()} is proposed: the other guardians can now approve it",
     )
 
 
@@ -97,7 +97,7 @@ async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_of
 )
 @signed(by=anybody)
 async def approve(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
-    """Approve a proposed key, as another guardian. With more than half of them the waiting time begins."""
+    """Approve a proposed key, as another guardian. The waiting period starts when more than half have approved."""
     done = await client.approve(session, patient, key)
     return Answer(
         {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is approved"
@@ -110,7 +110,7 @@ async def approve(session: Session, key: KeyArgument, patient: options.Patient) 
 )
 @signed(by=anybody)
 async def complete(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
-    """Carry a recovery out, as a guardian, when the waiting time is over: the old keys end, the new one speaks."""
+    """Complete a recovery after the waiting period, as a guardian. The new key replaces all of the old keys."""
     done = await client.complete(session, patient, key)
     return Answer(
         {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is the patient's"
@@ -120,7 +120,7 @@ async def complete(session: Session, key: KeyArgument, patient: options.Patient)
 @app.command("veto", epilog=example("consilium recovery veto 3a… --node demo/node-0 --wallet ada.wallet"))
 @signed(by=person)
 async def veto(session: Session, key: KeyArgument) -> Answer:
-    """Stop a recovery, as the patient, with any key that still speaks."""
+    """Veto a recovery of your account, with any of your keys that is still valid."""
     done = await client.veto(session, key)
     return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} will not become yours")
 
@@ -128,7 +128,7 @@ async def veto(session: Session, key: KeyArgument) -> Answer:
 @app.command("list", epilog=example("consilium recovery list --node demo/node-0 --patient 5b0c…"))
 @unsigned
 async def list_(session: Session, patient: options.Patient) -> Answer:
-    """List a patient's open recoveries: who proposed which key, who approves, when it can be completed."""
+    """List a patient's open recoveries with their keys, proposers, approvals and completion times."""
     await require_known(session.rpc, patient)
     found = await client.proposals(session, patient)
     value = [
@@ -146,7 +146,7 @@ async def list_(session: Session, patient: options.Patient) -> Answer:
             Whole(one.key.hex()),  # guardians compare it with what the patient reads out
             one.proposer.hex(),
             len(one.approved_by),
-            "too few approve" if one.ready_ms is None else when(one.ready_ms),
+            "needs more approvals" if one.ready_ms is None else when(one.ready_ms),
         )
         for one in found
     ]

@@ -1,6 +1,6 @@
-"""Recovery: guardians give a patient who lost every key a new one, after a waiting time in which a live key vetoes.
+"""The recovery SDK: guardians give a patient a new key, after a waiting period in which any valid key can veto.
 
-Each act is certified when it returns, so that whoever looks next sees it.
+Each operation is certified before it returns, so the next read sees it.
 """
 
 from __future__ import annotations
@@ -10,13 +10,17 @@ from consilium.client import CertifiedState, Committed, Session, Wallet, new_key
 
 
 async def offer(session: Session, patient: bytes, fresh: Wallet) -> contract.ProposeRecovery:
-    """What the patient hands to a guardian: the fresh wallet's public keys, signed for by it. No secret is in it."""
+    """Build the proposal that the patient gives to a guardian: the new wallet's signed public keys, and no secrets."""
     proof = await new_key_proof(session, patient, fresh)
     return contract.ProposeRecovery(patient, fresh.signing.public, fresh.encryption_public, proof)
 
 
 async def propose(session: Session, offered: contract.ProposeRecovery) -> Committed:
-    """Propose the offered key, as a guardian, who approves it by that."""
+    """Propose the patient's new key, as a guardian. This counts as the guardian's approval.
+
+    Raises:
+        Refused: `recovery.not_a_guardian`, `recovery.pending`.
+    """
     return await session.act("recovery.propose", offered, certified=True)
 
 
@@ -26,17 +30,21 @@ async def approve(session: Session, patient: bytes, key: bytes) -> Committed:
 
 
 async def veto(session: Session, key: bytes) -> Committed:
-    """Stop a recovery, as the patient, with any key that still speaks."""
+    """Veto the recovery that proposes `key`, as the patient, with any key that is still valid."""
     return await session.act("recovery.veto", contract.VetoRecovery(key), certified=True)
 
 
 async def complete(session: Session, patient: bytes, key: bytes) -> Committed:
-    """Carry a recovery out, as a guardian, once the waiting time is over."""
+    """Replace the patient's keys with the approved `key`, as a guardian, after the waiting period.
+
+    Raises:
+        Refused: `recovery.not_ready`, `recovery.too_few_approvals`, `recovery.unknown`.
+    """
     return await session.act("recovery.complete", contract.CompleteRecovery(patient, key), certified=True)
 
 
 async def proposals(session: Session, patient: bytes) -> list[contract.Recovery]:
-    """A patient's open proposals, oldest first: those that have not lapsed."""
+    """Return a patient's recovery proposals that have not expired, oldest first."""
     tip_ms = await session.tip_ms()
     return await CertifiedState(session.rpc).judge(
         lambda state: contract.open_proposals(state, patient, tip_ms)

@@ -1,13 +1,13 @@
-"""Recovery: a patient who lost every key gets a new one, if guardians agree, and nobody objects in time.
+"""Recovery: a patient who has lost all keys gets a new one if the guardians agree and the patient does not veto it.
 
-One guardian proposes the new key, the others approve; with more than half of them (and never fewer than two, where
-there are two) the waiting time of the network begins. During it any live key of the patient vetoes, and so does
-nothing else. After it a guardian completes: the old keys end. Compartments keep their epochs, for the patient must
-first be able to read; who fears for them begins new ones.
+One guardian proposes the new key and the others approve it. The network's waiting period starts when more than half
+have approved (so at least two, if there are two). During it, only a valid key of the patient can veto. A guardian
+then completes the recovery, which revokes the old keys. Compartments keep their epochs, because the patient must
+first regain read access. A patient who fears a compromise can then start new epochs.
 
-Each guardian has a proposal of its own, and nobody takes another's away: one guardian alone can neither replace
-what the others agreed on nor begin its waiting time anew. A proposal that others approved stays until it is
-completed, vetoed or lapses; who proposes a key that is proposed already approves it.
+Each guardian has their own proposal and cannot remove another's, so one guardian can neither replace what the
+others agreed nor restart the waiting period. A proposal that others have approved stays until it is completed, is
+vetoed or expires. Proposing a key that is already proposed counts as approving it.
 """
 
 from __future__ import annotations
@@ -34,13 +34,18 @@ from consilium.contracts.api import (
 from consilium.ledger.api import OperationContext, StateReader, codec
 
 LIFETIME_MS: Final = 30 * 24 * 60 * 60 * 1000
-"""A proposal that was not approved by then lapses, and so does one that was not completed so long after its waiting
-time. Both are counted apart: a network may wait for longer than this."""
+"""How long a proposal can wait for approval, and again for completion after its waiting period.
+
+The two are counted separately because a network's waiting period may be longer than this.
+"""
 
 
 class ProposeRecovery(codec.Wire, frozen=True):
-    """`recovery.propose`: by a guardian, who approves it by that. `proof` is as in `takeover.complete`. It replaces the
-    guardian's own proposal if nobody else approved that."""
+    """`recovery.propose`: a guardian proposes and thereby approves a new key.
+
+    `proof` is as in `takeover.complete`. It replaces the guardian's own earlier proposal if no other guardian has
+    approved that.
+    """
 
     patient: fields.Patient
     key: fields.SigningKey
@@ -49,27 +54,27 @@ class ProposeRecovery(codec.Wire, frozen=True):
 
 
 class ApproveRecovery(codec.Wire, frozen=True):
-    """`recovery.approve`: by another guardian; `key` says which proposal is meant."""
+    """`recovery.approve`: another guardian approves the proposal for `key`."""
 
     patient: fields.Patient
     key: fields.SigningKey
 
 
 class VetoRecovery(codec.Wire, frozen=True):
-    """`recovery.veto`: by the patient, with any key that still speaks."""
+    """`recovery.veto`: the patient cancels the proposal for `key`, signing with any key that is still valid."""
 
     key: fields.SigningKey
 
 
 class CompleteRecovery(codec.Wire, frozen=True):
-    """`recovery.complete`: by a guardian, when the waiting time is over."""
+    """`recovery.complete`: a guardian replaces the patient's keys after the waiting period."""
 
     patient: fields.Patient
     key: fields.SigningKey
 
 
 class Recovery(codec.Wire, frozen=True):
-    """A proposal. `approved_by` begins with who proposed; `ready_ms` is None while too few approve."""
+    """A recovery proposal. `approved_by` starts with the proposer, and `ready_ms` is None until enough have approved."""
 
     key: fields.SigningKey
     encryption_key: fields.EncryptionKey
@@ -83,7 +88,7 @@ class Recovery(codec.Wire, frozen=True):
 
 
 class Recoveries(codec.Wire, frozen=True):
-    """A patient's open proposals, oldest first: one of each guardian at most."""
+    """A patient's open proposals, oldest first, with at most one from each guardian."""
 
     proposals: Annotated[
         list[Recovery], msgspec.Meta(max_length=representation.REPRESENTATIVES_MAX), fields.LIST
@@ -91,7 +96,7 @@ class Recoveries(codec.Wire, frozen=True):
 
 
 class RecoveryChanged(codec.Wire, frozen=True):
-    """The data of the events: the proposed key, how many approve, when it can be completed."""
+    """The data of recovery events: the proposed key, the number of approvals, and when it can be completed."""
 
     key: fields.SigningKey
     approvals: fields.Count
@@ -100,33 +105,35 @@ class RecoveryChanged(codec.Wire, frozen=True):
 
 APPROVED_ALREADY: Final = Refusal(
     "recovery.approved_already",
-    "This guardian approved already.",
-    "Wait for the other guardians, or for the waiting time.",
+    "This guardian has already approved the recovery.",
+    "Wait for the other guardians to approve, or for the waiting period to end.",
 )
 NOT_A_GUARDIAN: Final = Refusal(
     "recovery.not_a_guardian",
-    "Only a guardian whose lease runs takes part in a recovery.",
+    "Only a current guardian of the patient can take part in a recovery.",
     "Ask one of the patient's guardians.",
 )
 NOT_READY: Final = Refusal(
     "recovery.not_ready",
-    "Too few guardians approve yet, or the waiting time is not over.",
-    "Wait: the event that told of the approval says until when.",
+    "The recovery does not have enough approvals yet, or its waiting period has not ended.",
+    "Wait until the time that `consilium recovery list` shows.",
 )
 PENDING: Final = Refusal(
     "recovery.pending",
-    "This guardian's own proposal was approved by others, and stays until it is completed, vetoed or lapses.",
-    "Complete it, wait until it lapses, or let another guardian propose the other key.",
+    "This guardian's earlier proposal has other approvals, so it stays until it is completed, is vetoed or "
+    "expires.",
+    "Complete it, wait until it expires, or ask another guardian to propose the new key.",
 )
 TOO_FEW_APPROVALS: Final = Refusal(
     "recovery.too_few_approvals",
-    "Guardians who approved are guardians no more, and too few are left.",
-    "Let the present guardians approve.",
+    "The recovery does not have enough approvals from current guardians. Former guardians' approvals do not "
+    "count.",
+    "Ask the current guardians to approve it.",
 )
 UNKNOWN: Final = Refusal(
     "recovery.unknown",
-    "There is no recovery with this key: it was never proposed, was vetoed or replaced, or has lapsed.",
-    "Compare the key with the newest event about the patient's recovery.",
+    "There is no recovery with this key: it was never proposed, was vetoed or replaced, or has expired.",
+    "Check the key with `consilium recovery list`.",
 )
 
 PROPOSALS: Final = application_slot("recovery", "proposals", (ID_BYTES,), Recoveries, 4_096)
@@ -137,12 +144,12 @@ COMPLETED: Final = EventKind("recovery.completed", RecoveryChanged)
 
 
 def approvals_needed(guardians: int) -> int:
-    """More than half."""
+    """Return the number of approvals that make a strict majority of the guardians."""
     return guardians // 2 + 1
 
 
 def _guardians(patient: bytes, context: OperationContext) -> list[bytes]:
-    """The patient's guardians now, of whom the sender is one. Raises Refused `recovery.not_a_guardian`."""
+    """Return the patient's current guardians. Raises Refused `recovery.not_a_guardian` if the sender is not one."""
     representation.require_patient(context.state, patient)
     representation.speaks_as(context, patient)
     account = representation.account_of(context.state, patient)
@@ -154,7 +161,7 @@ def _guardians(patient: bytes, context: OperationContext) -> list[bytes]:
 
 
 def open_proposals(state: StateReader, patient: bytes, time_ms: int) -> list[Recovery]:
-    """A patient's proposals that have not lapsed, oldest first."""
+    """Return a patient's proposals that have not expired, oldest first."""
     known = PROPOSALS.get(state, patient)
     lasting = known.proposals if known else []
     return [one for one in lasting if time_ms < (one.ready_ms or one.proposed_ms) + LIFETIME_MS]
@@ -195,7 +202,7 @@ def _approve(body: ApproveRecovery, context: OperationContext) -> None:
 
 
 def _open(patient: bytes, guardians: list[bytes], context: OperationContext) -> list[Recovery]:
-    """The proposals of those who are guardians still, with the approvals of such."""
+    """Return the open proposals of current guardians, counting only current guardians' approvals."""
     return [
         msgspec.structs.replace(one, approved_by=[who for who in one.approved_by if who in guardians])
         for one in open_proposals(context.state, patient, context.time_ms)
@@ -211,7 +218,7 @@ def _keep(
     kind: EventKind,
     context: OperationContext,
 ) -> None:
-    """The waiting time begins once, with the approval that was needed."""
+    """Store a proposal and emit its event. The waiting period starts once, when it first has enough approvals."""
     counted = recovery.approved_by
     ready_ms = recovery.ready_ms
     if ready_ms is None and len(counted) >= approvals_needed(len(guardians)):

@@ -1,12 +1,12 @@
-"""A provider's desk: documents that its system wrote become claims, and answers come back.
+"""The provider's workflows: submit FHIR documents as claims, and read the payers' responses.
 
-    desk = Billing(session, book)
-    await desk.take(await client.payer_of(session, look))     # what the patient shows of a card, once
-    known = await desk.submit(bill)                           # of a FHIR Claim, for money or an authorisation
+    billing = Billing(session, book)
+    await billing.take(await client.payer_of(session, look))  # register the member card once
+    known = await billing.submit(bill)                        # a FHIR Claim, for payment or authorisation
 
-Most of what ledger or payer would refuse is said here, before anything leaves. A document that was sent before is known
-again: the same one is no second claim, and another one needs a number of its own. `finish` brings to its end what broke
-off.
+Most errors that the ledger or the payer would report are detected before anything is sent. Submission is
+idempotent: the same document does not create a second claim, and a different document needs a new number. `finish`
+resumes interrupted submissions.
 """
 
 from __future__ import annotations
@@ -63,15 +63,15 @@ from consilium.ledger.api import Refused
 
 FIRST_TO_WAKE: Final = timedelta(hours=14)
 LAST_TO_SLEEP: Final = timedelta(hours=12)
-"""A day begins 14 hours before it does in Greenwich, and ends 12 hours after: somewhere it is that day."""
+"""The extreme time zones: a date begins somewhere 14 hours before it does in UTC, and ends 12 hours after."""
 DIGITS: Final = 8
-"""Of an id, where several claims are called alike."""
+"""How many digits of each id an error shows if a name matches several claims."""
 
 _ID: Final = re.compile(r"[0-9a-f]{4,32}")
 
 
 class Billing:
-    """See the module."""
+    """A provider's claims service, backed by its local database."""
 
     def __init__(self, session: Session, book: Book) -> None:
         self.session = session
@@ -80,11 +80,13 @@ class Billing:
         self._turns: defaultdict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def take(self, shown: Shown, called: Names = ()) -> KnownCover:
-        """Keep what a patient's card says; `called` is what the provider's own system calls the coverage. Raises
-        Refused `claims.unknown_card`, `letters.*`."""
+        """Fetch and store the coverage of a presented card. `called` gives its identifiers in the provider's system.
+
+        Raises Refused `claims.unknown_card`, `letters.*`.
+        """
         found = await client.coverage(self.session, shown)
         if found is None:
-            raise UNKNOWN_CARD("the payer has not opened it, or it is of another network")
+            raise UNKNOWN_CARD("the payer has not issued it, or it belongs to another network")
         known = KnownCover(None, shown.to(self.session.wallet, found[1].point), *found)
         await self.book.keep_cover(known, called)
         return known
@@ -97,20 +99,20 @@ class Billing:
         handed: Slip | None = None,
         is_seen: bool = True,
     ) -> KnownClaim:
-        """Send a claim, or an authorisation that is asked for. One that was sent before is returned as it is known.
-        `is_seen` is False where an act before it makes the evidence, in the same transaction
-        (`client.transactions.atomic`). Raises Refused `claims.*`."""
+        """Submit a claim or prior authorisation request. If it was already submitted, return the stored claim.
+
+        Pass `is_seen=False` if an earlier operation in the same transaction makes the evidence
+        (`client.transactions.atomic`). Raises Refused `claims.*`.
+        """
         about = await self.book.about(bill, self.session.identity)
         if about.before:
             return _sent_before(about.before[0], bill)
         totals.require_bill(bill)
         if bill.use != "claim" and len(bill.lines) > SERVICES_MAX:
-            raise TOO_MANY_LINES(
-                f"it has {len(bill.lines)}; an authorisation is about {SERVICES_MAX} at most"
-            )
+            raise TOO_MANY_LINES(f"it has {len(bill.lines)}; an authorisation covers at most {SERVICES_MAX}")
         insurance = next((one for one in bill.insurance if one.is_this), None)
         if insurance is None:
-            raise NOT_COVERED("the claim names no coverage that it is for")
+            raise NOT_COVERED("the claim has no focal coverage")
         cover = await self._cover(about, bill)
         bill = coverage_match.as_payer_names(bill, cover)
         await self._require_time(bill, cover)
@@ -130,11 +132,11 @@ class Billing:
             return await self._send(cover, text, after, corrects, uses, evidence, handed, is_seen)
 
     async def void(self, claim: KnownClaim) -> None:
-        """Take back a claim that should not have been sent."""
+        """Void a claim that was submitted in error."""
         await client.void(self.session, claim.id)
 
     async def appeal(self, claim: KnownClaim, reason: str) -> None:
-        """Disagree with an answer. Said twice it is done once."""
+        """Appeal against the payer's decision. Repeating the same appeal has no effect."""
         await resume(self.session, self.book, claim.id)
         view = await self.view(claim)
         (state,) = await client.look(self.session, [claim.id])
@@ -145,7 +147,7 @@ class Billing:
         await client.appeal(self.session, view, claim.id, reason, BookOutbox(self.book, claim.id))
 
     async def read_reply(self, claim: KnownClaim) -> KnownClaim:
-        """The claim with its newest answer, if there is one. Raises Refused `claims.not_signed`, `letters.*`."""
+        """Fetch and store a claim's latest response, if any. Raises Refused `claims.not_signed`, `letters.*`."""
         (state,) = await client.look(self.session, [claim.id])
         if state is None or state.reply is None:
             return claim
@@ -156,10 +158,10 @@ class Billing:
             await self.book.keep_claim(answered)
         return answered
 
-    # --- what a claim rests on ----------------------------------------------------------------------------------------
+    # --- a claim's prerequisites --------------------------------------------------------------------------------------
 
     async def _cover(self, about: About, bill: Bill) -> KnownCover:
-        """The coverage that a claim names, in its newest version, if it covers patient and days."""
+        """Return the latest version of the claim's coverage, after checking that it covers the patient and the dates."""
         known = coverage_match.meant(about.covers, about.linked, bill)
         newer = await client.coverage(self.session, known.view, known.version + 1)
         if newer is not None:
@@ -169,7 +171,7 @@ class Billing:
         return known
 
     async def _require_time(self, bill: Bill, cover: KnownCover) -> None:
-        """That what is billed was given, and not too long ago."""
+        """Check that no billed service is in the future or past its filing deadline."""
         if bill.use != "claim":
             return
         now = datetime.fromtimestamp(self.session.clock_ms / 1000, UTC)
@@ -182,11 +184,10 @@ class Billing:
             plan = await self.plans.on(cover.text.plan, last)
             end = year_after(last) if plan is None else last_day_to_bill(plan, last)
             if end < (now - LAST_TO_SLEEP).date():
-                raise TOO_LATE(f"{last}, which could be billed until {end}")
+                raise TOO_LATE(f"the deadline for {last} was {end}")
 
     async def _earlier(self, bill: Bill) -> tuple[bytes | None, tuple[SignedReply, ...], Evidence | None]:
-        """The claim that the payer before this one answered, what all payers before this one said, and on what evidence
-        the first one's claim rests."""
+        """Return the claim to the previous payer, all previous payers' responses, and the first claim's evidence."""
         claim, answers, evidence = None, list[SignedReply](), None
         for insurance in bill.insurance:
             if insurance.is_this:
@@ -203,7 +204,7 @@ class Billing:
         return claim, tuple(answers), evidence
 
     async def _corrects(self, bill: Bill) -> tuple[Corrects | None, Evidence | None]:
-        """Which claim it takes the place of, and on what evidence that rests."""
+        """Return the claim that this one corrects, and the evidence that it inherits."""
         if bill.related is None:
             return None, None
         found = await self.book.claims(bill.related.claim)
@@ -213,12 +214,12 @@ class Billing:
         (state,) = await client.look(self.session, [mine[-1].id])
         is_refused = state is not None and state.state in ("denied", "failed")
         how = bill.related.how or ("resends" if is_refused else "replaces")
-        # What a claim to an earlier payer rests on is that one's.
+        # Evidence that a claim to a previous payer consumed is not inherited.
         is_own = state is not None and state.evidence is not None
         return Corrects(mine[-1].id, how), mine[-1].text.evidence if is_own else None
 
     async def _uses(self, bill: Bill, insurance: Insurance, cover: KnownCover) -> list[Used]:
-        """The units of the named authorisations that the claim uses up."""
+        """Return the units that the claim takes from the authorisations that it cites."""
         if bill.use != "claim" or not insurance.authorisations:
             return []
         found = [
@@ -257,7 +258,7 @@ class Billing:
     ) -> KnownClaim:
         who, view = self.session.identity, cover.view
         number = await self.book.next_number(view.look, who)
-        # Another program of this institution may send claims on the same card.
+        # Another process at this institution may submit claims on the same card.
         async for _ in CONFLICT.schedule():
             claim = KnownClaim(view.claim(number), view.look, who, view.payer, number, text, None)
             try:
@@ -282,10 +283,10 @@ class Billing:
                 number += 1
                 continue
             return claim
-        raise CLAIM_TAKEN("another program sends claims on this card: let one of them do it")
+        raise CLAIM_TAKEN("another process is submitting claims on this card: use only one")
 
     async def _billed_in(self, text: BillText) -> str:
-        """In which claims of this book a service of this one is billed."""
+        """Describe the active local claims that already bill a service of this claim."""
         found = await self.book.claims(tuple(mark_of(one).hex() for one in text.proofs), "line")
         states = await client.look(self.session, [one.id for one in found])
         told = [
@@ -296,18 +297,20 @@ class Billing:
         return f"it is billed in {'; '.join(told)}" if told else ""
 
     async def view(self, claim: KnownClaim) -> View:
-        """What leads to a claim; a payer reads its own answers too, where it lost them."""
+        """Return the provider's view that unlocks a claim. A payer uses it to recover its own lost responses."""
         cover = await self.book.cover(claim.look)
         if cover is None:
-            raise UNKNOWN_CARD(f"that of claim {claim.id.hex()}")
+            raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
         if cover.card is None or claim.provider == self.session.identity:
             return cover.view
         return await client.view_of(self.session, cover.card, claim.provider)
 
 
 def _sent_before(known: KnownClaim, bill: Bill) -> KnownClaim:
-    """The claim that was sent with the same name or number, if it is this one: then it says the same, whatever stands
-    beside it in the file. Raises Refused `claims.sent_before`."""
+    """Return the stored claim with the same name or number if its Claim resource is identical to this one.
+
+    Other resources in the file may differ. Raises Refused `claims.sent_before`.
+    """
     said = original(bill)
     if known.text.bill.document != bill.document and (not said or said != original(known.text.bill)):
         raise NUMBER_TAKEN((bill.numbers or bill.names)[0])
@@ -315,14 +318,13 @@ def _sent_before(known: KnownClaim, bill: Bill) -> KnownClaim:
 
 
 def called(claim: KnownClaim) -> str:
-    """What people call a claim: its number, or its id."""
+    """Return a claim's display name: its number, or else its id."""
     bill = claim.text.bill
     return (bill.numbers or bill.names or (claim.id.hex(),))[0].rpartition("|")[2]
 
 
 async def used_on(session: Session, book: Book, look: bytes, *, but: bytes | None = None) -> list[Spent]:
-    """What the answered claims of a book have used up of a coverage: all of them at its payer, and at a provider its
-    own."""
+    """Return the services that adjudicated claims have used on a coverage. A provider knows only its own claims."""
     found = [one for one in await book.on_cover(look) if one.id != but and one.reply is not None]
     states = await client.look(session, [one.id for one in found])
     return [
@@ -357,8 +359,7 @@ async def finish(session: Session, book: Book) -> list[bytes]:
 
 
 async def named(book: Book, text: str, institution: bytes) -> KnownClaim:
-    """The claim that somebody means: by its id or how that begins, by its number, or by what a document calls it.
-    Raises Refused `claims.unknown_claim`."""
+    """Look up a claim by its name, its number, or its id or a prefix of it. Raises Refused `claims.unknown_claim`."""
     typed = text.strip().rstrip("\N{HORIZONTAL ELLIPSIS}")
     names = (typed, typed.replace("/", "|"), f"Claim|{typed}")
     is_id = _ID.fullmatch(typed.lower()) is not None
@@ -371,12 +372,14 @@ async def named(book: Book, text: str, institution: bytes) -> KnownClaim:
         if len(mine) == 1:
             return next(iter(mine.values()))
         if mine:
-            raise UNKNOWN_CLAIM(f"{text!r} are {len(mine)}: {', '.join(one.hex()[:DIGITS] for one in mine)}")
+            raise UNKNOWN_CLAIM(
+                f"{text!r} matches {len(mine)} claims: {', '.join(one.hex()[:DIGITS] for one in mine)}"
+            )
     raise UNKNOWN_CLAIM(repr(text))
 
 
 def _used(authorisation: KnownClaim, line: Line, bill: Bill) -> Used | None:
-    """What a line uses of an authorisation; None where that is about another service or person."""
+    """Return the units that a line takes from an authorisation, or None if that is for another service or patient."""
     asked, reply = authorisation.text.bill, authorisation.reply
     if reply is None or not same(asked.patient, bill.patient):
         return None
@@ -386,13 +389,15 @@ def _used(authorisation: KnownClaim, line: Line, bill: Bill) -> Used | None:
         for day in (line.first_day, line.last_day):
             is_early = day is not None and one.first_day is not None and day < one.first_day
             if is_early or (day is not None and one.last_day is not None and day > one.last_day):
-                raise AUTHORISATION_OVER(f"{day}, and it is for {one.first_day} to {one.last_day}")
+                raise AUTHORISATION_OVER(
+                    f"the service was on {day}, but it is authorised from {one.first_day} to {one.last_day}"
+                )
         return Used(authorisation.id, place, math.ceil(line.units))
     return None
 
 
 def year_after(day: date) -> date:
-    """The same day a year later; of 29 February, the first of March."""
+    """Return the same date one year later. 29 February becomes 1 March."""
     try:
         return day.replace(year=day.year + 1)
     except ValueError:

@@ -1,5 +1,7 @@
-"""A patient's word that a provider gave a service, as a file that a phone sends; and with it what the provider is shown
-of the card, so that no code has to be typed."""
+"""The file in which a patient confirms a service.
+
+It includes the card's provider-facing code, so no typing is needed.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ SLIP_BYTES_MAX: Final = 2 * carried.FILE_BYTES_MAX
 
 
 class Handed(NamedTuple):
-    """See the module. `look` is what the card shows (16 bytes)."""
+    """A parsed confirmation file: the card's 16-byte provider-facing value and the signed confirmation."""
 
     look: bytes
     act: Slip
@@ -32,15 +34,18 @@ class _File(msgspec.Struct, frozen=True):
 
 
 def write(card: cards.Card, act: Slip) -> bytes:
-    """The file: JSON on one line."""
+    """Encode a service confirmation file as one line of JSON."""
     return encode_json(_File(FORMAT, card.shown.code, carried.write(act)))
 
 
 def read(raw: bytes) -> Handed:
-    """A slip from its file. Raises Refused `claims.bad_slip`, `claims.bad_code`, `carried.*`, `codec.newer_version`."""
+    """Parse a service confirmation file.
+
+    Raises Refused `claims.bad_slip`, `claims.bad_code`, `carried.*`, `codec.newer_version`.
+    """
     if len(raw) > SLIP_BYTES_MAX:
         raise BAD_SLIP(f"it has {len(raw)} bytes; the limit is {SLIP_BYTES_MAX}")
-    refuse_newer(raw, "the slip", FORMAT)
+    refuse_newer(raw, "the confirmation file", FORMAT)
     try:
         file = decode_json(raw, _File)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -1,7 +1,7 @@
-"""Which coverage a provider's claim means, and whether it covers what was done.
+"""Match a provider's claim to a coverage, and check that the coverage applies to the services.
 
-Documents name a coverage by numbers that hold everywhere, or by the id of a resource, which each server gives as it
-likes. An id counts where somebody said that it means this card, or where the patient is called the same too.
+A document refers to a coverage by a globally unique identifier, or by a resource id that is local to one server. A
+resource id is accepted only if a user has linked it to the card or if the patient's name matches as well.
 """
 
 from __future__ import annotations
@@ -19,13 +19,15 @@ from consilium.formats import bounded
 
 
 def meant(found: Sequence[KnownCover], linked: Collection[bytes], bill: Bill) -> KnownCover:
-    """The coverage that a claim names, of those that are called so. `linked` are the cards of which this provider said
-    what its own system calls them. Raises Refused `claims.unknown_card`, `claims.not_covered`."""
+    """Choose the claim's coverage among the candidates. `linked` has the cards that the provider explicitly linked.
+
+    Raises Refused `claims.unknown_card`, `claims.not_covered`.
+    """
     named = called(bill)
     if not found:
-        # As people type it, and as `--called` takes it.
+        # Show the references in the form that `--called` accepts.
         typed = [one if ":" in one else one.replace("|", "/") for one in named]
-        raise UNKNOWN_CARD(f"the claim calls it {', '.join(typed) or 'nothing'}")
+        raise UNKNOWN_CARD(f"the claim refers to {', '.join(typed) or 'nothing'}")
     theirs = [one for one in found if not differ(bill.patient, one.text.cover.patient)]
     certain = [
         one
@@ -44,22 +46,23 @@ def meant(found: Sequence[KnownCover], linked: Collection[bytes], bill: Bill) ->
 
 
 def require_covered(known: KnownCover, bill: Bill) -> None:
-    """That a coverage covers all days of a claim. Raises Refused `claims.not_covered`."""
+    """Check that the coverage is in force on all of the claim's dates. Raises Refused `claims.not_covered`."""
     cover = known.text.cover
     for day in _days(bill):
         if not covers(cover, day):
             until = f"covers {cover.first_day or 'all'} to {cover.last_day or 'now'}"
-            raise NOT_COVERED(f"{day}, and it {'was ended' if cover.cancelled else until}")
+            raise NOT_COVERED(
+                f"the service was on {day}, but the coverage {'was ended' if cover.cancelled else until}"
+            )
 
 
 def called(bill: Bill) -> Names:
-    """What a claim calls the coverage that it is for."""
+    """Return the names of the claim's focal coverage."""
     return next((one.coverage for one in bill.insurance if one.is_this), ())
 
 
 def as_payer_names(bill: Bill, known: KnownCover) -> Bill:
-    """The claim of a patient who showed the card, with the names that the payer knows patient and itself by: what the
-    provider's system calls them, nobody else knows."""
+    """Add the coverage's names for the patient and payer to a claim, because the payer does not know the provider's."""
     cover = known.text.cover
     return replace(
         bill,

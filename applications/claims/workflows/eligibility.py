@@ -1,13 +1,13 @@
-"""What a coverage is worth on a day, before anybody is treated: in force or not, and what a service would cost.
+"""Eligibility checks: whether a coverage is in force on a date, and what a service would cost.
 
-    (question,) = read_questions(raw)                        # CoverageEligibilityRequest
+    (question,) = read_questions(raw)                         # CoverageEligibilityRequest
     answer = judge(question, cover, plan, before, time_ms=now, zone=zone)
     raw = write_answer(question, answer)                      # CoverageEligibilityResponse
 
-Nobody has to ask the payer: whoever has the coverage and the plan finds what the payer would. Days are those of the
-calendar where the service is given. A coverage whose last day is over there has ended, whatever day it is at the payer.
+The payer is not contacted, because the coverage and the plan determine the result. Dates are local to the place of
+service, whatever the date is at the payer.
 
-Each service is judged by itself, as if it were the next one. What several cost together says `plan.decide`.
+Each service is estimated alone, as if it were the next one. `adjudication.decide` prices several together.
 
 Source: FHIR R4 coverageeligibilityrequest.html, coverageeligibilityresponse.html.
 """
@@ -34,9 +34,9 @@ from consilium.formats import Json, Member, coded, concept, encode_document as e
 from consilium.ledger.api import codec
 
 NO_COVERAGE: Final = f"{HL7}adjudication-error|a001"
-"""It does not say which coverage it is about: in FHIR's words, an identifier is missing."""
+"""The FHIR error for a request that does not identify its coverage (missing identifier)."""
 NO_DAY: Final = f"{HL7}adjudication-error|a002"
-"""It does not say when it was written."""
+"""The FHIR error for a request without a creation date."""
 
 _PATIENT_PAYS: Final = (SYSTEM, "patient-pays")
 _MOST: Final = (SYSTEM, "most-in-a-year")
@@ -45,8 +45,10 @@ _BENEFIT: Final = (f"{HL7}benefit-type", "benefit")
 
 
 class Question(codec.Wire, frozen=True, kw_only=True):
-    """Is this patient covered, and what would these services cost? `asked` is the claim that might follow, whose lines
-    may have no price. Without days it is about today."""
+    """An eligibility request.
+
+    `asked` is the prospective claim, whose prices are optional. The default date is today.
+    """
 
     asked: Bill
     first_day: date | None = None
@@ -54,28 +56,28 @@ class Question(codec.Wire, frozen=True, kw_only=True):
 
 
 class Offer(codec.Wire, frozen=True, kw_only=True):
-    """What a payer does for a service. Sums are None where nobody knows its price."""
+    """The estimated benefit for one service. The amounts are None if its price is unknown."""
 
     service: Names
     called: Word = ""
     covered: bool
     authorisation: bool = False
-    """Whether the payer has to agree before."""
+    """Whether prior authorisation is required."""
     paid: Sum | None = None
     patient_pays: Sum | None = None
     reasons: Names = ()
-    """Why it is not covered, or not paid in full."""
+    """The reasons why it is not covered or not paid in full."""
 
 
 class Limit(codec.Wire, frozen=True):
-    """A sum that a patient pays in a year, and how much of it is paid."""
+    """A yearly cost-sharing limit and how much of it the patient has already paid."""
 
     whole: Sum
     used: Sum
 
 
 class Eligibility(codec.Wire, frozen=True, kw_only=True):
-    """An answer. `in_force` is None where it could not be said, and `errors` why."""
+    """An eligibility result. If it could not be determined, `in_force` is None and `errors` gives the reasons."""
 
     written: date | None
     day: date | None
@@ -88,7 +90,7 @@ class Eligibility(codec.Wire, frozen=True, kw_only=True):
 
 
 def read_questions(raw: bytes) -> list[Question]:
-    """Each CoverageEligibilityRequest. Raises Refused as `fhir.read_bills` does."""
+    """Parse every CoverageEligibilityRequest in a file. Raises Refused as `fhir.read_bills` does."""
     return [_question(one) for one in Source(raw).resources("CoverageEligibilityRequest")]
 
 
@@ -101,8 +103,10 @@ def judge(
     time_ms: int,
     zone: tzinfo,
 ) -> Eligibility:
-    """The answer, by the coverage that the question names, and the version of its plan that holds on that day. `before`
-    is what `plan.used` says of the year's claims; the clocks where the service is given are `zone`'s."""
+    """Evaluate an eligibility request against a coverage and the plan version that applies on its date.
+
+    `before` holds the services on the year's earlier claims, and `zone` is the time zone of the place of service.
+    """
     bill = question.asked
     today = datetime.fromtimestamp(time_ms / 1000, zone).date()
     errors = [NO_COVERAGE] * (cover is None) + [NO_DAY] * (bill.written is None)
@@ -130,7 +134,7 @@ def judge(
 
 
 def write_answer(question: Question, answer: Eligibility) -> bytes:
-    """A CoverageEligibilityResponse."""
+    """Encode the result as a CoverageEligibilityResponse."""
     bill = question.asked
     named = next((one.coverage for one in bill.insurance if one.is_this), ())
     items = [_item(one, answer.currency) for one in answer.services]
@@ -161,29 +165,29 @@ def write_answer(question: Question, answer: Eligibility) -> bytes:
 
 
 def read_answers(raw: bytes) -> list[Eligibility]:
-    """Each CoverageEligibilityResponse, whoever wrote it. Raises Refused as `fhir.read_bills` does."""
+    """Parse every CoverageEligibilityResponse in a file from any system. Raises Refused as `fhir.read_bills` does."""
     return [_answer(one) for one in Source(raw).resources("CoverageEligibilityResponse")]
 
 
 def read_answer(raw: bytes) -> str:
-    """What a file with an answer says, in a few words: `in force`, `not in force`, `error a001`."""
+    """Summarise a response file as `in force`, `not in force` or `error a001`."""
     return ", ".join(map(told, read_answers(raw)))
 
 
 def told(answer: Eligibility) -> str:
-    """An answer in a few words."""
+    """Summarise an eligibility result in a few words."""
     if answer.errors:
         return f"error {' '.join(one.rpartition('|')[2] for one in answer.errors)}"
     return "no answer" if answer.in_force is None else "in force" if answer.in_force else "not in force"
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def sentence(answer: Eligibility) -> str:
-    """Whether it is in force, and on which day."""
+    """Return a sentence that says whether the coverage is in force, and on which date."""
     if answer.in_force is None:
-        return "The request does not say which coverage it is about, or when it was written."
+        return "The request does not identify its coverage or has no creation date."
     on = "" if answer.day is None else f" on {day_in_words(answer.day)}"
     return f"The coverage is {told(answer)}{on}."
 
@@ -191,7 +195,7 @@ def sentence(answer: Eligibility) -> str:
 def _question(resource: Resource) -> Question:
     said, bill = resource.said, bill_of(resource)
     day, period = said["servicedDate"], said["servicedPeriod"]
-    # Some ask for kinds of services: dental care, say.
+    # A request may name a category of services, such as dental care.
     lines = [
         replace(line, service=line.service or item["category"].codes())
         for line, item in zip(bill.lines, said["item"], strict=True)
@@ -206,7 +210,7 @@ def _question(resource: Resource) -> Question:
 def _offer(
     question: Question, line: Line, day: date, cover: Cover, plan: Plan, before: Sequence[Used]
 ) -> Offer:
-    """What the payer would answer if this were asked for alone, and it agreed."""
+    """Estimate the benefit for one service alone, assuming that the payer authorises it."""
     place = plan.entry_for(line.service)
     entry = None if place is None else plan.services[place]
     price = line.net or listed_price(entry, line.units)
@@ -235,7 +239,7 @@ def _offer(
 
 
 def _item(offer: Offer, currency: str) -> Json:
-    """A service in the words of FHIR."""
+    """Build the FHIR item for a service's benefit."""
     sums = ((_BENEFIT, offer.paid), (_PATIENT_PAYS, offer.patient_pays))
     return {
         "productOrService": write.service(offer.service, offer.called),
@@ -251,7 +255,7 @@ def _item(offer: Offer, currency: str) -> Json:
 
 
 def _in_a_year(answer: Eligibility) -> list[Json]:
-    """What the patient pays in a year, as an item of its own."""
+    """Build the FHIR item for the yearly deductible and out-of-pocket maximum."""
     limits = [(kind, one) for kind, one in ((_DEDUCTIBLE, answer.deductible), (_MOST, answer.most)) if one]
     benefits = [
         {
@@ -302,7 +306,7 @@ def _service(item: Member) -> Names:
 
 
 def _benefits(resource: Resource, item: Member) -> dict[str, tuple[int | None, int | None]]:
-    """What is allowed and what is used, by the codes of benefits."""
+    """Return an item's allowed and used amounts by benefit type."""
     return {
         word: (resource.sum(one["allowedMoney"]), resource.sum(one["usedMoney"]))
         for one in item["benefit"]

@@ -1,8 +1,8 @@
-"""All claims about one patient, by the card of their coverage: with each provider, whoever sent them.
+"""Find all of a patient's claims, from any provider, with their member card.
 
-Nobody lists them for the patient. Where each provider's claims stand follows from the card, so the patient's program
-looks there, and asks with the claims' own keys; the node learns neither who asks nor which claims belong together, but
-for those that are asked for on one connection.
+No index of a patient's claims exists. The client derives each provider's claim ids from the card and fetches them
+with per-claim keys. The node learns neither who is asking nor which claims belong together, except that it can link
+requests on one connection.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from consilium.contracts.api import IDENTITIES
 from consilium.ledger.api import Refused
 
 AHEAD: Final = 4
-"""Of each provider, so many claims are asked for at a time."""
+"""How many claim ids are probed for each provider in one request."""
 
 _T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
 class Mine:
-    """A claim about the patient. `bill` and `reply` are None where no node has the sealed text any more."""
+    """One of the patient's claims. `bill` and `reply` are None if no node has the private data any more."""
 
     id: bytes
     state: Claim
@@ -36,8 +36,10 @@ class Mine:
 
 
 async def mine(session: Session, card: Card, providers: Sequence[bytes] | None = None) -> list[Mine]:
-    """Every claim on this coverage that the ledger still has, oldest first: of all institutions of the network, or of
-    some. The session's wallet need not be enrolled."""
+    """Return the card's claims that are still on the ledger, oldest first, from the given providers or from all.
+
+    The session's wallet does not need to be enrolled.
+    """
     asked = await institutions_of(session.rpc) if providers is None else providers
     known = await session.states(IDENTITIES, asked)
     waiting = [(card.at(one.author_point), 0) for one in known if one and one.author_point]

@@ -1,13 +1,13 @@
-"""A payer's desk: it covers patients, reads what providers claim, answers, and pays.
+"""The payer's workflows: cover patients, read claims, adjudicate them and pay.
 
-    desk = Paying(session, book)
-    card = await desk.cover(cover, person)               # of a FHIR Coverage; the patient is given the card
-    for claim in (await catch_up(session, book)).came:   # `following`: what came since the last look
-        await desk.answer(reply)                         # of a FHIR ClaimResponse, or by the plan
-    await desk.pay(remittance)                           # of a FHIR PaymentReconciliation
+    paying = Paying(session, book)
+    card = await paying.cover(cover, person)             # from a FHIR Coverage; the patient gets the card
+    for claim in (await catch_up(session, book)).came:   # new claims since the last synchronisation
+        await paying.answer(reply)                       # from a FHIR ClaimResponse or the plan
+    await paying.pay(remittance)                         # from a FHIR PaymentReconciliation
 
-What comes in is checked before it is believed: its lines' marks, what other payers are said to have answered, and the
-patient's word where the claim rests on that.
+Each incoming claim is verified first: its nullifiers, the previous payers' responses, and any confirmation by the
+patient.
 """
 
 from __future__ import annotations
@@ -58,28 +58,29 @@ from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
 
 SLIPS_OF_A_DAY: Final = 16
-"""That a patient gives one provider."""
+"""The maximum number of confirmations from one patient to one provider on one day."""
 
 
 NUMBER_CHARS: Final = 10
-"""Of an authorisation by the plan: how its id on the ledger begins."""
+"""The length of a generated authorisation number, which is a prefix of the request's ledger id."""
 TOGETHER_MAX: Final = 4 * ENTRIES_MAX
-"""Parts of a transfer that one transaction has room for."""
+"""The maximum number of remittance lines that fit in one transaction."""
 COVERAGE_CONFLICT: Final = Retry(attempts=4)
-"""Another program of this institution may change the same coverage."""
+"""The retry policy for when another process at this institution changes the same coverage."""
 
 
 class Account(NamedTuple):
-    """Money on the ledger in which payments are made: its currency, and what moves it, all parts or none. A part is
-    `(receiver, minor units, name of the payment)`."""
+    """A ledger account for paying claims: its currency and an atomic transfer function.
+
+    Each part of a transfer is `(receiver, minor units, payment reference)`.
+    """
 
     currency: bytes
     transfer: Callable[[Session, Sequence[tuple[bytes, int, bytes]]], Coroutine[Any, Any, None]]
 
 
 class Due(NamedTuple):
-    """What is to be paid for a claim (minor units), or taken `back`: then it is less than nothing, or nothing where
-    nothing was granted."""
+    """The minor units that are due for a claim. For a recoupment (`back`), the amount is negative or zero."""
 
     claim: KnownClaim
     amount: int
@@ -87,7 +88,7 @@ class Due(NamedTuple):
 
 
 class Paying:
-    """See the module."""
+    """A payer's claims service, backed by its local database."""
 
     def __init__(self, session: Session, book: Book) -> None:
         self.session = session
@@ -97,19 +98,22 @@ class Paying:
     # --- coverages ----------------------------------------------------------------------------------------------------
 
     async def cover(self, cover: Cover, person: bytes, plan: bytes | None = None) -> Card:
-        """Cover a patient. Another document for a coverage that is known is its next version: so it is changed, and
-        ended. `person` (16 bytes) is the patient's id on the network, the same for every payer; `plan` the digest of
-        the published document that says what is paid."""
+        """Create a coverage and return its member card. A new document for a known coverage becomes its next version.
+
+        Args:
+            person: The patient's 16-byte network id, which is the same for every payer.
+            plan: The digest of the published benefit plan.
+        """
         known = next((one for one in await self.book.covers(cover.names) if one.card is not None), None)
         card = cards.new(self.session.identity) if known is None or known.card is None else known.card
         text = _text(card, cover, person, plan)
         if known is None:
             known = KnownCover(card, card.at(self.session.wallet.point), -1, text)
-            # A card that stands nowhere harms nobody; one that is lost would.
+            # Save the card first: an unpublished card is harmless, but a published card must not be lost.
             await self.book.keep_cover(known)
         await resume(self.session, self.book, card.look)
         async for _ in COVERAGE_CONFLICT.schedule():
-            # What was sent before, and never answered, may stand by now.
+            # An earlier submission with a lost response may have committed by now.
             newer = await client.coverage(self.session, card.shown, known.version + 1)
             if newer is not None:
                 known = known._replace(version=newer[0], text=newer[1])
@@ -125,12 +129,12 @@ class Paying:
                 known = known._replace(version=known.version + 1, text=text)
             await self.book.keep_cover(known)
             return card
-        raise PLACE_TAKEN("another program changes this coverage: let one of them do it")
+        raise PLACE_TAKEN("another process is changing this coverage: use only one")
 
-    # --- what comes in ------------------------------------------------------------------------------------------------
+    # --- incoming claims ----------------------------------------------------------------------------------------------
 
     async def read(self, claim: bytes) -> KnownClaim:
-        """A claim for this payer, by its id. Raises Refused `claims.*` (by its reader) where it cannot be believed."""
+        """Fetch, verify and store a claim to this payer. Raises RefusedByReader `claims.*` if verification fails."""
         known = await self.book.claim(claim)
         if known is not None:
             return known
@@ -144,7 +148,7 @@ class Paying:
             look, sealed = hinted(self.session.wallet, letter)
             cover = await self.book.cover(look)
             if cover is None or cover.card is None:
-                raise UNKNOWN_CARD(f"that of claim {claim.hex()}")
+                raise UNKNOWN_CARD(f"the card for claim {claim.hex()}")
             view = await client.view_of(self.session, cover.card, state.provider)
             text = unseal(view.claim_text_key(claim), sealed, BillText)
             await self._require_sound(claim, cover, state, text)
@@ -152,10 +156,10 @@ class Paying:
         await self.book.keep_claim(known)
         return known
 
-    # --- answers ------------------------------------------------------------------------------------------------------
+    # --- adjudication -------------------------------------------------------------------------------------------------
 
     async def answer(self, reply: Reply, claim: KnownClaim | None = None) -> KnownClaim:
-        """Answer a claim, or an appeal against the last answer. `claim` is looked for by what the document calls it."""
+        """Submit the response to a claim or an appeal. If `claim` is None, the response's reference identifies it."""
         known = claim or await self._named(reply.claim, reply.patient)
         await resume(self.session, self.book, known.id)
         (state,) = await client.look(self.session, [known.id])
@@ -165,7 +169,7 @@ class Paying:
             raise NOT_THE_PAYER(state.payer.hex())
         is_waiting = state.appealed is not None or state.state in ("open", "pended")
         if not is_waiting and known.reply is not None and known.reply.reply == reply:
-            return known  # said again
+            return known  # the same response was already submitted
         reply = reply if reply.names else replace(reply, names=_name_of(known))
         bill = known.text.bill
         if reply.outcome not in ("failed", "pended"):
@@ -187,8 +191,10 @@ class Paying:
         return answered
 
     async def decide(self, claim: KnownClaim, *, reviewed: bool = False) -> Reply:
-        """What the plan says to a claim, to be answered as it is or changed. An authorisation waits until somebody has
-        `reviewed` it. Raises Refused `claims.no_plan`."""
+        """Adjudicate a claim under its plan without submitting the result. Raises Refused `claims.no_plan`.
+
+        A service that needs authorisation is pended unless `reviewed` is set.
+        """
         bill, cover = claim.text.bill, await self.book.cover(claim.look)
         days = [day for line in bill.lines if (day := day_of(bill, line)) is not None]
         plan = None if cover is None else await self.plans.on(cover.text.plan, min(days, default=date.min))
@@ -217,11 +223,12 @@ class Paying:
     # --- payments -----------------------------------------------------------------------------------------------------
 
     async def pay(self, remittance: Remittance, account: Account | None = None) -> list[KnownPayment]:
-        """Pay claims, all of them or none, and take back what is owed. With an `account` the money moves on the ledger
-        in the same transaction; without one, it is paid outside. The same document again pays nothing.
+        """Settle a remittance atomically, including its recoupments. Repeating the same document pays nothing.
 
-        Of more than `TOGETHER_MAX` claims so many are paid at a time: where that broke off, the same document again
-        pays the others."""
+        With an `account`, the money moves on the ledger in the same transaction. Otherwise it is paid outside the
+        ledger. A remittance of more than `TOGETHER_MAX` claims is settled in batches, and repeating it after an
+        interruption pays the rest.
+        """
         before = [
             one
             for one in await self.book.payments_called(remittance.names)
@@ -243,14 +250,14 @@ class Paying:
         return before
 
     async def paid_for(self, part: Paid) -> KnownClaim:
-        """The claim that a part of a payment is for. Raises Refused `claims.unknown_claim`."""
+        """Return the claim that a remittance line refers to. Raises Refused `claims.unknown_claim`."""
         if not part.claim and not part.answer:
-            raise UNKNOWN_CLAIM("a part of the payment is for no claim: pay it by itself")
+            raise UNKNOWN_CLAIM("a line of the payment does not refer to a claim: pay it separately")
         answered = [] if part.claim else await self.book.claims(part.answer, "reply")
         return answered[0] if len(answered) == 1 else await self._named(part.claim, ())
 
     async def due(self) -> list[Due]:
-        """What is to be paid, and taken back: of each claim what was granted, less what it had before."""
+        """Return the outstanding payments for approved claims, and the recoupments that are owed."""
         ids = await self.book.open_ids("payer", self.session.identity)
         states = await client.look(self.session, ids)
         found = []
@@ -266,8 +273,10 @@ class Paying:
         return found
 
     async def pay_due(self, due: Sequence[Due], account: Account | None = None) -> list[KnownPayment]:
-        """Pay one provider for some claims of one currency, and take back: one payment, or more where it has no room
-        for all. Beyond `TOGETHER_MAX` claims each so many count by themselves."""
+        """Settle amounts due to one provider in one currency, in as few payments as possible.
+
+        Each batch of `TOGETHER_MAX` claims is a separate transaction.
+        """
         starts = range(0, len(due), TOGETHER_MAX)
         paid = [await self._pay_together(due[start : start + TOGETHER_MAX], account) for start in starts]
         return [one for some in paid for one in some]
@@ -302,8 +311,11 @@ class Paying:
         first: bytes | None = None,
         backs: Sequence[bool] | None = None,
     ) -> list[KnownPayment]:
-        """A transfer, in one transaction with a payment for each provider; `first` is the id of the first one. `backs`
-        are the parts that are taken back; None where the document alone says it."""
+        """Settle a remittance in one transaction, with one payment for each provider.
+
+        `first` is the id of the first payment. `backs` marks the recoupments, or is None to derive them from the
+        document.
+        """
         states = await client.look(self.session, [one.id for one in claims])
         backs = _backs(remittance, claims, states) if backs is None else backs
         for part, claim, state, back in zip(remittance.parts, claims, states, backs, strict=True):
@@ -323,7 +335,7 @@ class Paying:
             (one.provider, total, one.id) for one in payments if (total := one.text.remittance.total) > 0
         ]
         if account is not None and moved:
-            # The money first: each payment relies on it.
+            # Transfer the money first, because each payment consumes its attestation.
             acts.insert(0, lambda session: account.transfer(session, moved))
         await as_one(self.session, *acts)
         return payments
@@ -336,10 +348,10 @@ class Paying:
         keep = BookOutbox(self.book, payment)
         await client.pay(session, payment.id, payment.provider, entries, payment.text, money, keep)
 
-    # --- inside -------------------------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     async def _named(self, names: Names, patient: Names) -> KnownClaim:
-        """The claim for this payer that a document means. Raises Refused `claims.unknown_claim`."""
+        """Look up the claim to this payer that a document refers to. Raises Refused `claims.unknown_claim`."""
         found = [one for one in await self.book.claims(names) if one.payer == self.session.identity]
         if len(found) > 1:
             found = [one for one in found if same(one.text.bill.patient, patient)]
@@ -350,16 +362,18 @@ class Paying:
     async def _card(self, claim: KnownClaim) -> Card:
         cover = await self.book.cover(claim.look)
         if cover is None or cover.card is None:
-            raise UNKNOWN_CARD(f"that of claim {claim.id.hex()}")
+            raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
         return cover.card
 
     async def _require_sound(
         self, claim: bytes, cover: KnownCover, state: contract.Claim, text: BillText
     ) -> None:
-        """That a claim's text is the one for which the ledger has marks, and that earlier payers said what it says they
-        did. Raises Refused `claims.forged_mark`, `claims.not_signed`."""
+        """Verify a claim's nullifiers against the ledger, its previous payers' responses and its evidence.
+
+        Raises Refused `claims.forged_mark`, `claims.not_signed`.
+        """
         if state.use != text.bill.use or state.lines != [mark_of(proof) for proof in text.proofs]:
-            raise FORGED_MARK("the ledger has others")
+            raise FORGED_MARK("the ledger has different values")
         provider = await client.identity_of(self.session, state.provider)
         if text.bill.use == "claim":
             chain, person, point = self.session.chain_id, cover.text.person, provider.author_point
@@ -367,7 +381,7 @@ class Paying:
                 are_sound, text.proofs, point, chain, person, text.bill
             )
             if not is_sound:
-                raise FORGED_MARK("their proofs are not this provider's")
+                raise FORGED_MARK("the proofs were not made by this provider")
         earlier = await self._require_earlier(claim, state, text)
         if text.evidence is not None or state.evidence is not None:
             _require_evidence(cover.card, state, text, earlier)
@@ -375,9 +389,11 @@ class Paying:
     async def _require_earlier(
         self, claim: bytes, state: contract.Claim, text: BillText
     ) -> list[contract.Claim]:
-        """That a claim brings what each payer before this one answered: those whom the ledger names for its lines. What
-        they are said to have granted is about these lines. Returns the earlier claims, as far as the ledger has them.
-        Raises Refused `claims.not_signed`."""
+        """Check that a claim attaches the signed responses of the previous payers that the ledger lists for its lines.
+
+        An attached approval must concern these lines. Returns the earlier claims that are still on the ledger.
+        Raises Refused `claims.not_signed`.
+        """
         before = await client.billed_before(self.session, claim, state)
         said = {one.claim: one for one in text.earlier}
         ids = list(dict.fromkeys([*before, *said]))
@@ -390,7 +406,7 @@ class Paying:
                 await client.require_signed(self.session, answer, entry.payer)
             is_granted = answer is not None and answer.reply.outcome == "granted"
             if one in before and entry.state in ("granted", "paid") and not is_granted:
-                raise NOT_SIGNED(f"{one.hex()} was granted, and the claim does not say so")
+                raise NOT_SIGNED(f"{one.hex()} was approved, but the claim omits that approval")
             if known is None:
                 continue
             is_about = known.provider == state.provider and not {*known.lines}.isdisjoint(state.lines)
@@ -401,7 +417,7 @@ class Paying:
 
 
 def _name_of(claim: KnownClaim) -> Names:
-    """What an answer is called that has no name of its own: the next payer's claim refers to it."""
+    """Return the default name of a response, so that the claim to the next payer can refer to it."""
     return (f"ClaimResponse|{claim.id.hex()}",)
 
 
@@ -412,24 +428,26 @@ def _text(card: Card, cover: Cover, person: bytes, plan: bytes | None) -> CoverT
 def _require_evidence(
     card: Card | None, state: contract.Claim, text: BillText, earlier: Sequence[contract.Claim]
 ) -> None:
-    """That a claim rests on the evidence that it names; where that is the patient's slip, on this patient's. Evidence
-    serves once: a later payer's claim names what the first one's rests on."""
+    """Check that the ledger records the evidence that the claim cites, and that a confirmation is from this patient.
+
+    Evidence is single-use, so a claim to a subsequent payer cites the first claim's evidence.
+    """
     evidence = text.evidence
     named = None if evidence is None else contract.evidence_of(evidence)
     if state.evidence is None and named in [one.evidence for one in earlier]:
         return
     if evidence is None or named != state.evidence:
-        raise FORGED_MARK("it rests on other evidence than it says")
+        raise FORGED_MARK("the claim cites different evidence from that on the ledger")
     if evidence.name != contract.CONFIRMED.name or card is None:
         return
     days = {day for line in text.bill.lines for day in (line.first_day, line.last_day) if day is not None}
     keys = (card.slip_key(state.provider, day, number) for day in days for number in range(SLIPS_OF_A_DAY))
     if all(contract.confirmed_by(key.public) != evidence.subject for key in keys):
-        raise FORGED_MARK("the slip is not this patient's, or of another day")
+        raise FORGED_MARK("the confirmation is from another patient or for another day")
 
 
 def _by_provider(claims: Sequence[KnownClaim]) -> list[tuple[bytes, list[int]]]:
-    """The places of each provider's claims, as many together as one payment takes."""
+    """Group the claims' indices by provider, in batches that fit in one payment."""
     found: defaultdict[bytes, list[int]] = defaultdict(list)
     for place, claim in enumerate(claims):
         found[claim.provider].append(place)
@@ -441,7 +459,7 @@ def _by_provider(claims: Sequence[KnownClaim]) -> list[tuple[bytes, list[int]]]:
 
 
 def _part_of(remittance: Remittance, places: Sequence[int]) -> Remittance:
-    """What one provider is told of a transfer. The document may have what concerns others: it stays here."""
+    """Return one provider's part of a remittance, without the original document, which may concern others."""
     parts = tuple(remittance.parts[place] for place in places)
     return replace(
         remittance, document=b"", parts=parts, total=sum(one.amount for one in parts), noticed=None
@@ -449,8 +467,11 @@ def _part_of(remittance: Remittance, places: Sequence[int]) -> Remittance:
 
 
 def _left(remittance: Remittance, claims: Sequence[KnownClaim], before: Sequence[KnownPayment]) -> list[int]:
-    """The places of the parts that are not paid yet, where payments of the same transfer went `before`. All of them,
-    where these were for something else: then it is another document, and the ledger refuses it."""
+    """Return the indices of the remittance lines that the payments in `before` have not settled.
+
+    If those payments do not match this remittance, it is a different document: return all indices, and the ledger
+    rejects it.
+    """
     done = Counter(
         (claim, part.amount)
         for one in before
@@ -468,7 +489,7 @@ def _left(remittance: Remittance, claims: Sequence[KnownClaim], before: Sequence
 def _backs(
     remittance: Remittance, claims: Sequence[KnownClaim], states: Sequence[contract.Claim | None]
 ) -> list[bool]:
-    """Which parts of a document are taken back: what is less than nothing; and nothing, once, where that is owed."""
+    """Mark the recoupments in a remittance: negative lines, and one zero line for each claim that is owed back."""
     found, zeros = [], set[bytes]()
     for part, claim, state in zip(remittance.parts, claims, states, strict=True):
         is_zero = part.amount == 0 and state is not None and state.owed and claim.id not in zeros
@@ -480,8 +501,10 @@ def _backs(
 def _require_due(
     part: Paid, claim: KnownClaim, state: contract.Claim | None, paid: int | None, *, back: bool
 ) -> None:
-    """That a part of a payment is for what was granted, or takes back what was `paid`, as far as that is known. Raises
-    Refused `claims.*`."""
+    """Check that a remittance line pays the approved amount, or recoups the amount `paid` if that is known.
+
+    Raises Refused `claims.*`.
+    """
     if state is None:
         raise UNKNOWN(claim.id.hex())
     if back:
@@ -496,4 +519,4 @@ def _require_due(
     if wanted is not None and abs(part.amount) != wanted:
         currency = claim.text.bill.currency
         said, known = (totals.in_words(one, currency) for one in (abs(part.amount), wanted))
-        raise totals.SUMS_DIFFER(f"{', '.join(part.claim)}: {said}, and {known} were {what}")
+        raise totals.SUMS_DIFFER(f"{', '.join(part.claim)}: {said}, but {known} was {what}")

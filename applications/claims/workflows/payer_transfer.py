@@ -1,15 +1,15 @@
-"""A patient changes payers: what the old one knows goes to the new one, if the patient asks for it with the card.
+"""Payer-to-payer exchange: at the patient's signed request, the old payer sends the claims history to the new one.
 
     asked = await ask(patient, card, to=new_payer, until_ms=end)       # a small file, for either payer
-    history = await hand_over(old_session, old_book, asked)            # sealed to the new payer
-    await take(new_session, new_book, history, cover)                  # the patient's coverage there
-    running(await new_book.moved(cover.view.look), today)              # what the old one authorised
+    history = await hand_over(old_session, old_book, asked)            # encrypted for the new payer
+    await take(new_session, new_book, history, cover)                  # the patient's new coverage
+    running(await new_book.moved(cover.view.look), today)              # the old payer's authorisations
 
-Nothing of it is on the ledger. The request says neither who asks nor for which coverage: only the old payer reads that.
-The history is signed by the old payer. It goes five years back, and has no sums but those that providers billed, and
-no authorisation that was denied or is used up.
+Nothing is written to the ledger. Only the old payer can tell from the request which patient and coverage it
+concerns. The old payer signs the history, which covers five years. It includes no amounts except billed charges,
+and no denied or exhausted authorisations.
 
-Source: 42 CFR 422.121(b), as 89 FR 8974 has it.
+Source: 42 CFR 422.121(b), as published in 89 FR 8974.
 """
 
 from __future__ import annotations
@@ -59,9 +59,9 @@ from consilium.ledger.api import Digest, Refused, Tag, codec, verify
 FORMAT: Final = "consilium-claims-move/1"
 ASKED_BYTES_MAX: Final = 2_048
 YEARS: Final = 5
-"""So far back."""
+"""How many years the history covers."""
 BUNDLE_BYTES_MAX: Final = 16 * 1024 * 1024
-"""That FHIR documents are read with."""
+"""The size limit for the FHIR Bundle, which equals that of the FHIR reader."""
 HISTORY_BYTES_MAX: Final = BUNDLE_BYTES_MAX + 64 * 1024
 
 _ASKED: Final = Tag("consilium/claims/move-asked/1")
@@ -72,7 +72,7 @@ _TAKEN_BACK: Final = ("replaced", "resent", "voided")
 
 
 class _Asked(msgspec.Struct, frozen=True):
-    """The request's file. `coverage` is sealed to the old payer."""
+    """The patient's request file. `coverage` is encrypted for the old payer."""
 
     format: str
     chain_id: Hex32
@@ -84,7 +84,10 @@ class _Asked(msgspec.Struct, frozen=True):
 
 
 class History(codec.Wire, frozen=True):
-    """What is sealed to the new payer. `person` is the patient's id, the same for every payer."""
+    """The signed history that is encrypted for the new payer.
+
+    `person` is the patient's id, the same for every payer.
+    """
 
     chain_id: codec.Bytes32
     payer: codec.Bytes16
@@ -97,7 +100,7 @@ class History(codec.Wire, frozen=True):
 
 
 class Running(NamedTuple):
-    """A service that an earlier payer authorised, for which provider and under which number, with the units left."""
+    """A service that a previous payer authorised, with its provider, authorisation number and remaining units."""
 
     payer: bytes
     provider: Names
@@ -109,8 +112,10 @@ class Running(NamedTuple):
 
 
 async def ask(session: Session, card: Card, to: bytes, until_ms: int) -> bytes:
-    """Ask the card's payer, as the patient, to tell another one what it knows: a file, for either of them. Nothing is
-    sent. The wallet need not be enrolled."""
+    """Create the patient's signed request for the card's payer to send their history to the payer `to`.
+
+    Nothing is sent, and either payer can be given the file. The wallet does not need to be enrolled.
+    """
     payer = await client.identity_of(session, card.payer)
     await _require_payer(session, to)
     coverage = hint(payer.encryption_key, card.look)
@@ -124,20 +129,23 @@ async def ask(session: Session, card: Card, to: bytes, until_ms: int) -> bytes:
 
 
 async def hand_over(session: Session, book: Book, raw: bytes) -> bytes:
-    """What this payer knows of a patient who asked for it, sealed to the payer whom the request names. Raises Refused
-    `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_asked`, `claims.unknown_card`, `claims.too_long`."""
+    """Verify a patient's request and return their history, encrypted for the payer that the request names.
+
+    Raises Refused `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_asked`, `claims.unknown_card`,
+    `claims.too_long`.
+    """
     asked = _read_asked(raw)
     if asked.chain_id != session.chain_id or asked.payer != session.identity:
-        raise MOVE_ELSEWHERE(f"the patient asks {asked.payer.hex()}")
+        raise MOVE_ELSEWHERE(f"the request is addressed to {asked.payer.hex()}")
     look, _ = hinted(session.wallet, asked.coverage)
     cover = await book.cover(look)
     if cover is None or cover.card is None:
-        raise UNKNOWN_CARD("that for which the patient asks")
+        raise UNKNOWN_CARD("the card in the patient's request")
     if not verify(cover.card.moving_key(asked.to).public, _asked_digest(asked), asked.signature):
         raise MOVE_NOT_ASKED("it is not signed with the card of this coverage")
     now_ms = await session.tip_ms()
     if now_ms >= asked.until_ms:
-        raise MOVE_NOT_ASKED("its time is over")
+        raise MOVE_NOT_ASKED("it has expired")
     reader = await _require_payer(session, asked.to)
     known = await _answered(session, book, look, datetime.fromtimestamp(now_ms / 1000, UTC).date())
     bundle = write_bundle(cover.text.cover, known)
@@ -158,7 +166,7 @@ async def hand_over(session: Session, book: Book, raw: bytes) -> bytes:
 
 
 async def _answered(session: Session, book: Book, look: bytes, today: date) -> list[Answered]:
-    """Claims that were answered and stand, and authorisations of which something is left."""
+    """Return the recent adjudicated claims that were not voided or replaced, and authorisations with units left."""
     found = [one for one in await book.on_cover(look) if one.reply is not None]
     states = await client.look(session, [one.id for one in found])
     settled = await session.states(SETTLED, [one.id for one in found]) if found else []
@@ -176,7 +184,7 @@ async def _answered(session: Session, book: Book, look: bytes, today: date) -> l
 
 
 def _is_recent(claim: KnownClaim, today: date) -> bool:
-    """Whether some of it was given within these years, or is still to come."""
+    """Return whether any of the claim's services is within the last `YEARS` years or in the future."""
     bill = claim.text.bill
     days = [line.last_day or day_of(bill, line) for line in bill.lines]
     first = date(today.year - YEARS, today.month, min(today.day, 28))
@@ -184,7 +192,7 @@ def _is_recent(claim: KnownClaim, today: date) -> bool:
 
 
 def _left(bill: Bill, reply: Reply, units: Sequence[int]) -> Reply:
-    """An authorisation with the units that are left of it, line by line."""
+    """Return an authorisation response whose lines state the remaining units."""
     left = [
         replace(one, units=Decimal(some))
         for one, some in zip(granted(bill, reply), units, strict=False)
@@ -197,9 +205,11 @@ def _left(bill: Bill, reply: Reply, units: Sequence[int]) -> Reply:
 
 
 async def take(session: Session, book: Book, raw: bytes, cover: KnownCover) -> Moved:
-    """Keep what an earlier payer knows of a patient whom this one covers now. Said twice it is kept once, and an older
-    history does not take a newer one's place. Raises Refused `claims.bad_move`, `claims.move_elsewhere`,
-    `claims.move_not_signed`, `claims.move_of_another`."""
+    """Verify and store a member's history from a previous payer. This is idempotent, and never replaces a newer
+    history.
+
+    Raises Refused `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_signed`, `claims.move_of_another`.
+    """
     history = _unseal(session, raw)
     if history.chain_id != session.chain_id or history.to != session.identity:
         raise MOVE_ELSEWHERE(f"it is for {history.to.hex()}")
@@ -209,14 +219,14 @@ async def take(session: Session, book: Book, raw: bytes, cover: KnownCover) -> M
         raise MOVE_NOT_SIGNED(history.payer.hex())
     if history.person != cover.text.person:
         raise MOVE_OF_ANOTHER(", ".join(cover.text.cover.names))
-    read_bundle(history.bundle)  # what nobody could read later is refused now
+    read_bundle(history.bundle)  # reject an unreadable Bundle now and not when it is first used
     moved = Moved(cover.view.look, history.payer, history.made_ms, history.bundle)
     await book.keep_moved(moved)
     return moved
 
 
 def running(histories: Iterable[Moved], day: date) -> list[Running]:
-    """The services that earlier payers authorised, and that may still be given on a day."""
+    """Return the services that previous payers authorised and that can still be given on `day`."""
     return [
         Running(one.payer, bill.provider, reply.number, service)
         for one in histories
@@ -252,11 +262,11 @@ def _seal(reader: bytes, history: History) -> bytes:
 def _unseal(session: Session, raw: bytes) -> History:
     start = len(_MAGIC) + boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
     if not raw.startswith(_MAGIC) or len(raw) > HISTORY_BYTES_MAX:
-        raise BAD_MOVE("it is no history")
+        raise BAD_MOVE("it is not a claims history")
     try:
         key = boxes.open_sealed(session.wallet.encryption, raw[len(_MAGIC) : start])
     except Refused:
-        raise MOVE_ELSEWHERE("it is sealed to somebody else") from None
+        raise MOVE_ELSEWHERE("it is encrypted for another payer") from None
     try:
         packed = boxes.decrypt(key, boxes.SINGLE_USE, raw[start:], _SEALED.prefix)
         opened = zlib.decompressobj().decompress(packed, HISTORY_BYTES_MAX)
@@ -275,7 +285,7 @@ def _history_digest(history: History) -> Digest:
 
 
 async def _require_payer(session: Session, who: bytes) -> identity.Identity:
-    """That the new payer is an institution that is a member, and active."""
+    """Check that the new payer is an active member institution, and return its identity."""
     known = await client.identity_of(session, who)
     if known.kind != identity.INSTITUTION or known.status != "active":
         raise NOT_AN_INSTITUTION(who.hex())

@@ -1,7 +1,7 @@
-"""The plan behind a coverage, as its payer published it: the same file for provider, payer and patient.
+"""Fetch a coverage's published benefit plan, which is the same file for provider, payer and patient.
 
-A coverage names one version. Later ones under the same name hold too, each from its first day on, so a payer changes
-its terms for everybody at once.
+A coverage names one version. Later versions with the same name apply from their start dates, so a payer can change
+its terms for all members in one step.
 """
 
 from __future__ import annotations
@@ -15,19 +15,21 @@ from consilium.client import Session, published_documents as documents
 from consilium.contracts.api import Document
 
 VERSIONS_MAX: Final = 32
-"""Of a plan that are looked through."""
+"""The maximum number of versions of a plan that are searched."""
 
 
 class Plans:
-    """What payers published, each document read once."""
+    """A cache of published plans that fetches each document once."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._known: dict[bytes, tuple[Document, Plan]] = {}
 
     async def on(self, digest: bytes | None, day: date) -> Plan | None:
-        """The version that holds for services of a day; None where the coverage names none. Raises Refused
-        `claims.bad_plan`, `documents.*`."""
+        """Return the plan version that applies on a date of service, or None if there is none.
+
+        Raises Refused `claims.bad_plan`, `documents.*`.
+        """
         if digest is None:
             return None
         about, first = await self._read(digest)

@@ -1,10 +1,11 @@
-"""What happened to an institution's claims since its book was opened last: new ones, answers, appeals, payments.
+"""Synchronise an institution's claims database with the ledger: new claims, responses, appeals and payments.
 
     news = await catch_up(session, book)
     for claim in news.came: …
 
-The ledger's events say of which claims, and the sealed texts say what. What cannot be read now is tried again each
-time: it may lie at no node yet, or be about a patient whom this payer does not cover, and the book says why.
+Ledger events identify the changed claims, and the private data gives their content. Anything unreadable is recorded
+with its error and retried on each run. It may not have reached a node yet, or may concern a patient whom this payer
+does not cover.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 @dataclass(slots=True)
 class News:
-    """Claims that came, or were answered; payments; and what could not be read."""
+    """The result of a synchronisation: new claims, adjudicated claims, payments and read failures."""
 
     came: list[KnownClaim] = field(default_factory=list)
     answered: list[KnownClaim] = field(default_factory=list)
@@ -33,7 +34,7 @@ class News:
 
 
 async def catch_up(session: Session, book: Book) -> News:
-    """Bring an institution's book up to date. Raises Refused `rpc.*`."""
+    """Bring an institution's claims database up to date. Raises Refused `rpc.*`."""
     cursor = EventCursor(session.rpc, (CHANGED.name,), session.identity, after=await book.cursor())
     claims: dict[bytes, None] = {}
     payments: defaultdict[bytes, list[bytes]] = defaultdict(list)
@@ -73,7 +74,7 @@ async def catch_up(session: Session, book: Book) -> News:
 
 
 async def _read(paying: Paying, billing: Billing, claim: bytes, state: Claim | None, news: News) -> None:
-    """A claim that changed: as its payer what is asked, as its provider what was answered."""
+    """Read a changed claim: the claim itself for its payer, and any new response."""
     if state is None:
         return
     book = paying.book

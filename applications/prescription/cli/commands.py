@@ -1,4 +1,4 @@
-"""`consilium prescription`: what doctors, pharmacies and patients do with slips, in a few words each."""
+"""The `consilium prescription` commands for prescribers, pharmacies and patients."""
 
 from __future__ import annotations
 
@@ -51,21 +51,24 @@ AmountOption = Annotated[
     typed_orders.Amount | None,
     option(
         "--amount AMOUNT",
-        "How much: 20, 20 capsules, 2.5 ml.",
+        "The quantity, such as 20, 20 capsules or 2.5 ml.",
         parser=typed_orders.amount,
-        show_default="all that can be given now",
+        show_default="all that can be dispensed now",
     ),
 ]
-PharmacyArgument = Annotated[bytes, argument("PHARMACY", "Which pharmacy.", parser=identity_id)]
+PharmacyArgument = Annotated[bytes, argument("PHARMACY", "The pharmacy's name or id.", parser=identity_id)]
 
 
-# --- the doctor's side ----------------------------------------------------------------------------------------------
+# --- prescribers ------------------------------------------------------------------------------------------------------
 
 
 def _doctor(
-    doctor_wallet: Annotated[Path, option("--doctor FILE", "The doctor's wallet, which signs.")],
+    doctor_wallet: Annotated[
+        Path, option("--doctor FILE", "The wallet of the prescribing doctor, which signs the prescription.")
+    ],
     doctor_passphrase_file: Annotated[
-        Path | None, option("--doctor-passphrase-file FILE", "As --passphrase-file.")
+        Path | None,
+        option("--doctor-passphrase-file FILE", "Like --passphrase-file, for the doctor's wallet."),
     ] = None,
 ) -> Wallet:
     return open_wallet(doctor_wallet, doctor_passphrase_file)
@@ -76,40 +79,50 @@ def _prescribed(
         Path | None,
         argument(
             "[FILE]",
-            "The prescription as your system writes it: FHIR R4, JSON or XML. Each medicine gets a slip.",
-            show_default="what the options say",
+            "A FHIR R4 file (JSON or XML) with MedicationRequests. Each medicine gets its own slip.",
+            show_default="built from the options",
         ),
     ] = None,
-    medicine: Annotated[str | None, option("--medicine TEXT", "Its name and strength.")] = None,
+    medicine: Annotated[str | None, option("--medicine TEXT", "The medicine's name and strength.")] = None,
     amount: Annotated[
         typed_orders.Amount | None,
         option(
             "--amount AMOUNT",
-            "How much is given at one time: 20 capsules, 150 ml.",
+            "The quantity for each fill, such as 20 capsules or 150 ml.",
             parser=typed_orders.amount,
         ),
     ] = None,
     refills: Annotated[
-        int, option("--refills", "How often so much again.", min=0, max=99, show_default="none")
+        int, option("--refills", "The number of refills.", min=0, max=99, show_default="none")
     ] = 0,
     every: Annotated[
-        int, option("--every DAYS", "Days between refills.", min=0, max=366, show_default="no wait")
+        int,
+        option(
+            "--every DAYS",
+            "The minimum number of days between fills.",
+            min=0,
+            max=366,
+            show_default="no wait",
+        ),
     ] = 0,
-    patient: Annotated[str | None, option("--for NAME", "The patient, as on an identity card.")] = None,
+    patient: Annotated[
+        str | None, option("--for NAME", "The patient's name, as on their identity document.")
+    ] = None,
     code: Annotated[
         str | None,
         option("--code SYSTEM|CODE", "The medicine's code, such as http://www.whocc.no/atc|J01CA04."),
     ] = None,
-    directions: Annotated[str | None, option("--directions TEXT", "How it is taken.")] = None,
+    directions: Annotated[str | None, option("--directions TEXT", "The dosage instructions.")] = None,
     exactly: Annotated[
-        bool, option("--exactly", "No pharmacy gives another maker's product instead.")
+        bool, option("--exactly", "Dispense as written: do not allow generic substitution.")
     ] = False,
 ) -> typed_orders.Order | Path:
-    """A document's file, or what the options say. Raises Refused `cli.bad_value`."""
+    """Return the prescription file, or an order built from the options. Raises Refused `cli.bad_value`."""
     if prescription_file is not None:
         if medicine or amount or patient:
             raise Refused(
-                "cli.bad_value", f"{prescription_file} says itself what is prescribed, and for whom"
+                "cli.bad_value",
+                f"{prescription_file} already gives the medicine, quantity and patient: omit those options",
             )
         return prescription_file
     if medicine is None or amount is None or patient is None:
@@ -127,8 +140,8 @@ UntilOption = Annotated[
     int | None,
     variant(
         options.Until,
-        "The last day on which it is given: 30d, or a date.",
-        show_default="as the country's rules say",
+        "The last day on which it can be dispensed: a date, or a duration such as 30d.",
+        show_default="set by the country's rules",
     ),
 ]
 
@@ -150,26 +163,26 @@ async def issue(
     prescribed: Annotated[typed_orders.Order | Path, Made(_prescribed)],
     until: UntilOption = None,
     replaces: Annotated[
-        str | None, option("--replaces SLIP", "The slip whose place it takes: that one ends.")
+        str | None, option("--replaces SLIP", "The slip of the prescription that this one replaces and ends.")
     ] = None,
     country: Annotated[
         str | None,
         option(
             "--country CODE",
-            "Whose rules: DE, GB, US.",
-            show_default="as the file shows, else what holds everywhere",
+            "The country whose prescribing rules apply: DE, GB or US.",
+            show_default="inferred from the file, or else general rules",
         ),
     ] = None,
     print_to: Annotated[
         Path | None,
-        option("--print FILE", "Write a slip to print, as a page for browsers.", parser=free_path),
+        option("--print FILE", "Write the slips to a printable HTML page.", parser=free_path),
     ] = None,
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Prescribe: seal it, and make the slip that any pharmacy fills once. The patient gets the slip.
+    """Issue an encrypted prescription, with a slip that the patient can take to any pharmacy.
 
-    Whoever has the slip can fetch the medicine. What is prescribed, and for whom, no node learns.
+    Anyone who has the slip can collect the medicine. No node learns the medicine or the patient.
     """
     here = counter(session, chosen, report, slips)
     before = None if replaces is None else here.folder.find(replaces)
@@ -178,7 +191,8 @@ async def issue(
         wanted = await orders.ordered(session, prescribed, doctor.label, until, country, skipped.append)
     if before is not None and len(wanted) > 1:
         raise Refused(
-            "cli.bad_value", f"{len(wanted)} medicines cannot take the place of one: issue them one by one"
+            "cli.bad_value",
+            f"one prescription cannot be replaced by {len(wanted)} medicines: issue them one by one",
         )
     if wanted[0].source:
         report.note(f"Rules: {wanted[0].source}")
@@ -197,7 +211,7 @@ async def issue(
 @app.command("hold", epilog=example("consilium prescription hold --node demo/node-0 --slip K7QM"))
 @signed(by=desk)
 async def hold(session: Session, chosen: Node, report: Report, slip: Asked, *, slips: Slips = None) -> Answer:
-    """Stop a prescription for the moment, as the institution that issued it: nothing is given until it resumes."""
+    """Put a prescription that your institution issued on hold. It cannot be dispensed until you resume it."""
     here = counter(session, chosen, report, slips)
     return await here.act(slip, lambda found, keep: client.hold(session, found))
 
@@ -207,7 +221,7 @@ async def hold(session: Session, chosen: Node, report: Report, slip: Asked, *, s
 async def resume(
     session: Session, chosen: Node, report: Report, slip: Asked, *, slips: Slips = None
 ) -> Answer:
-    """Let a prescription go on that was stopped, as the institution that issued it."""
+    """Resume a prescription that your institution put on hold."""
     here = counter(session, chosen, report, slips)
     return await here.act(slip, lambda found, keep: client.resume(session, found))
 
@@ -226,14 +240,18 @@ async def cancel(
     report: Report,
     slip: Asked,
     for_patient: Annotated[
-        bool, option("--for-patient", "The patient wants it, and shows the slip: any institution does it.")
+        bool,
+        option(
+            "--for-patient",
+            "Cancel at the request of the patient, who presents the slip. Any institution can do this.",
+        ),
     ] = False,
     *,
     slips: Slips = None,
 ) -> Answer:
-    """End a prescription: as the institution that issued it, as the pharmacy that is at work on it, or for the patient.
+    """Cancel a prescription, as its issuer, as the pharmacy that holds it, or for the patient.
 
-    What was given stands.
+    Quantities that were already dispensed stay on record.
     """
     here = counter(session, chosen, report, slips)
     return await here.act(slip, lambda found, keep: client.cancel(session, found, as_patient=for_patient))
@@ -248,7 +266,7 @@ def _given(
         Path | None,
         option(
             "--dispense FILE",
-            "What is given, as your system writes it: FHIR MedicationDispense, JSON or XML.",
+            "A FHIR MedicationDispense (JSON or XML) that describes what is dispensed.",
         ),
     ] = None,
 ) -> dispensing.Given:
@@ -261,7 +279,9 @@ GivenOptions = Annotated[dispensing.Given, Made(_given)]
 def _claimable(
     permit_file: Annotated[
         Path | None,
-        option("--permit FILE", "In place of the slip: what its holder signed for this pharmacy (`allow`)."),
+        option(
+            "--permit FILE", "Use the patient's permit for this pharmacy (see `allow`) instead of the slip."
+        ),
     ] = None,
     slip: SlipOption = None,
 ) -> str | Permit:
@@ -286,11 +306,11 @@ async def claim(
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Take a prescription on, as a pharmacy, and read it: no other can fill it until this one lets go."""
+    """Claim and read a prescription, as a pharmacy. No other pharmacy can dispense it until you release it."""
     here = counter(session, chosen, report, slips)
     if isinstance(slip, Permit):
         done = await here.act(slip.view.code, lambda found, keep: client.claim(session, slip, keep=keep))
-        return Answer(done.value, f"{done.shown}\nHere it is called {done.value['slip']}.")
+        return Answer(done.value, f"{done.shown}\nIts short name here is {done.value['slip']}.")
     return await here.act(slip, lambda found, keep: client.claim(session, found, keep=keep))
 
 
@@ -313,15 +333,17 @@ async def fill(
         list[str] | None,
         option(
             "--pack CODE",
-            "The pack that is handed out, as scanned; may be given again. It is sold with it, or nothing happens.",
+            "The scanned code of a dispensed pack, which is marked as sold in the same transaction. Can be "
+            "repeated.",
         ),
     ] = None,
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Give a medicine, as a pharmacy: all that can be given now, or an amount.
+    """Dispense a prescription, as a pharmacy: a given quantity, or all that is available now.
 
-    A slip that nobody has is claimed in the same moment. Where the line breaks off, type it again: it is given once.
+    An unclaimed prescription is claimed in the same transaction. If the connection fails, repeat the command: it is
+    recorded only once.
     """
     here = counter(session, chosen, report, slips)
     if packs:
@@ -342,7 +364,7 @@ async def report_(
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Say what is being given, before it is filled: patient and doctor see it."""
+    """Report what you are preparing to dispense, so that the patient and the prescriber can see it."""
     here = counter(session, chosen, report, slips)
     return await here.act(slip, lambda found, keep: given.by(client.report, here, found, keep))
 
@@ -352,9 +374,9 @@ async def report_(
 async def release(
     session: Session, chosen: Node, report: Report, slip: Asked, *, slips: Slips = None
 ) -> Answer:
-    """Let go of a prescription, as the pharmacy that holds it: another can give the rest.
+    """Release a prescription that your pharmacy holds, so that another can dispense the rest.
 
-    One that did nothing for thirty days is made to let go by the institution that issued it, or with the slip.
+    If a pharmacy has been inactive for 30 days, the issuer or a holder of the slip can force the release.
     """
     here = counter(session, chosen, report, slips)
     return await here.act(slip, lambda found, keep: client.release(session, found))
@@ -374,7 +396,7 @@ async def transfer(
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Hand a prescription over to another pharmacy, as the one that holds it. Send that one the code that is shown."""
+    """Transfer a prescription that you hold to another pharmacy. Send it the code that this command prints."""
     here = counter(session, chosen, report, slips)
     answer = await here.act(slip, lambda found, keep: client.transfer(session, found, to))
     code = here.folder.find(slip).view.code
@@ -391,7 +413,7 @@ async def reverse(
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Take back what this pharmacy gave last: nobody picked it up."""
+    """Reverse your pharmacy's last dispensing because the medicine was not collected."""
     here = counter(session, chosen, report, slips)
     return await here.act(slip, lambda found, keep: client.reverse(session, found, keep=keep))
 
@@ -410,7 +432,7 @@ async def supply(
         int | None,
         option(
             "--at TIME",
-            "When it was given: 2026-12-24T09:30+01:00.",
+            "When it was supplied, such as 2026-12-24T09:30+01:00.",
             parser=dispensing.past,
             show_default="now",
         ),
@@ -418,15 +440,15 @@ async def supply(
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Hand in what a pharmacy gave in an emergency, while it reached no network. It always stands.
+    """Record an emergency supply that your pharmacy made while it was offline. It is always accepted.
 
-    What was more than was left is counted, and shows.
+    Any excess over the remaining quantity is recorded and shown.
     """
     here = counter(session, chosen, report, slips)
     return await here.give(slip, lambda found, keep: given.by(client.supply, here, found, keep, at_ms=at))
 
 
-# --- whoever has a slip ---------------------------------------------------------------------------------------------
+# --- holders of a slip ------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -442,19 +464,20 @@ async def show(
     chosen: Node,
     report: Report,
     slip: Asked,
-    keep: Annotated[bool, option("--keep", "Keep the slip, for the list of medicines.")] = False,
+    keep: Annotated[bool, option("--keep", "Save the slip for the medication list.")] = False,
     fhir: Annotated[
         Path | None,
         option(
             "--fhir FILE",
-            "Write it for another system: request, dispenses and task, as FHIR R4; XML where the name ends so.",
+            "Export the request, dispenses and task as FHIR R4: XML if the name ends in .xml, otherwise "
+            "JSON.",
             parser=free_path,
         ),
     ] = None,
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Show what a slip says, what was given, and who is at work on it."""
+    """Show a prescription, what has been dispensed, and which pharmacy holds it."""
     here = counter(session, chosen, report, slips)
     found, answer = await here.show(slip, whole=keep)
     if fhir is not None:
@@ -478,21 +501,26 @@ async def list_(
     doctor: Annotated[
         bytes | None,
         option(
-            "--doctor ID", "Only what this doctor prescribed.", parser=identity_id, show_default="everybody's"
+            "--doctor ID",
+            "List only this doctor's prescriptions.",
+            parser=identity_id,
+            show_default="all doctors",
         ),
     ] = None,
     chart: Annotated[
-        Path | None, option("--chart DIR|FILE", "Medicines of an exported chart too (`records read --out`).")
+        Path | None,
+        option("--chart DIR|FILE", "Include the medications from an exported chart (`records read --out`)."),
     ] = None,
     interactions_file: Annotated[
-        Path | None, option("--interactions CSV", "Say which of them do not go together, by this table.")
+        Path | None, option("--interactions CSV", "Check for drug interactions with this table.")
     ] = None,
     *,
     slips: Slips = None,
 ) -> Answer:
-    """List the medicines of all slips that are kept, and what became of each.
+    """List the medicines on all saved slips with their status.
 
-    For a patient it is the list of medicines, for a practice what it prescribed, for a pharmacy what it has at hand.
+    A patient sees their medication list, a practice what it has prescribed, and a pharmacy the prescriptions it
+    handles.
     """
     here = counter(session, chosen, report, slips)
     found = await medication_list.of_slips(here, doctor)
@@ -520,7 +548,7 @@ async def allow(
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Let one pharmacy claim a prescription, as whoever has the slip: send it the file. It cannot pass it on."""
+    """Write a permit that lets one pharmacy claim your prescription. The pharmacy cannot pass it on."""
     here = counter(session, chosen, report, slips)
     with naming_who(report):
         permit = await client.allow(session, require_whole(here.folder.find(slip)), pharmacy, until)
@@ -529,7 +557,7 @@ async def allow(
     return Answer({"file": str(out), "pharmacy": pharmacy.hex(), "until_ms": until}, told)
 
 
-# --- who may, and what is over --------------------------------------------------------------------------------------
+# --- accreditation and clean-up ---------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -542,13 +570,16 @@ async def allow(
 @signed(by=desk)
 async def accredit(
     session: Session,
-    subject: Annotated[bytes, argument("WHO", "An institution, or one of its staff.", parser=identity_id)],
-    task: Annotated[contract.Task, option("--to", "What they may do from now on.")],
+    subject: Annotated[
+        bytes, argument("WHO", "An institution or a member of its staff.", parser=identity_id)
+    ],
+    task: Annotated[contract.Task, option("--to", "The activity to accredit them for.")],
     until: options.Until,
 ) -> Answer:
-    """Say that somebody may prescribe or dispense, as an institution with the role issuer; said again, with a new end.
+    """Accredit an institution or practitioner to prescribe or dispense, or change the end date. Requires the issuer
+    role.
 
-    An end in the past takes it back. A doctor's institution needs it as much as the doctor.
+    An end date in the past revokes it. A doctor and their institution must both be accredited.
     """
     done = await client.accredit(session, subject, task, until)
     return Answer(
@@ -560,9 +591,9 @@ async def accredit(
 @app.command("clear", epilog=example("consilium prescription clear --node demo/node-0"))
 @signed(by=desk)
 async def clear(session: Session, chosen: Node, report: Report, *, slips: Slips = None) -> Answer:
-    """Remove slips from the ledger that are kept here, and ended thirty days ago.
+    """Remove the saved prescriptions from the ledger if they expired at least 30 days ago.
 
-    What became of them still stands in this folder.
+    Their final status stays in the local folder.
     """
     here = counter(session, chosen, report, slips)
     return await medication_list.clear(here)

@@ -1,4 +1,4 @@
-"""What the patient is handed: the slip's code, its link as a picture, and what it is for; on a screen or on paper."""
+"""The slip that the patient receives, on screen or on paper: its code, a QR code and the medicine."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ _SLIP: Final = """<section>
 <p>{directions}</p>
 <p>Until {last_day}, at any pharmacy. Prescribed by {doctor}.</p>
 <p><code>{code}</code></p>
-<p>Whoever has this slip can fetch the medicine: keep it like money.</p>
+<p>Anyone who has this slip can collect the medicine. Keep it safe.</p>
 </section>"""
 
 
 class Issued(NamedTuple):
-    """A slip that was just made. `called` is how the institution's folder calls it."""
+    """A newly issued slip. `called` is its short name in the institution's folder."""
 
     slip: View
     seen: Seen
@@ -48,7 +48,7 @@ class Issued(NamedTuple):
     directions: str
 
     def value(self) -> dict[str, Any]:
-        """For programs."""
+        """Return the slip as JSON fields."""
         return {"code": self.slip.code, "link": self.slip.link(), **value(self.called, self.seen)}
 
 
@@ -63,7 +63,7 @@ def answer(issued: Sequence[Issued], skipped: Sequence[Order] = ()) -> Answer:
             f"Link: {one.slip.link()}",
         ]
     if parts:
-        parts.append("Give it to the patient: whoever has the slip can fetch the medicine.")
+        parts.append("Give the slip to the patient. Anyone who has it can collect the medicine.")
     ended = [
         {"request": one.prescription.request, "medicine": one.prescription.medicine, "status": one.status}
         for one in skipped
@@ -75,7 +75,7 @@ def answer(issued: Sequence[Issued], skipped: Sequence[Order] = ()) -> Answer:
 
 
 def write(path: Path, issued: Sequence[Issued], doctor: str) -> None:
-    """As a page that a browser prints. Raises Refused `cli.unwritable`."""
+    """Write the slips to a printable HTML page. Raises Refused `cli.unwritable`."""
     slips = "\n".join(
         _SLIP.format(
             picture=qr.inline(one.slip.link()),

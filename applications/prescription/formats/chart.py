@@ -1,4 +1,4 @@
-"""The medicines of an exported chart: what `consilium records read --out` wrote, or any FHIR R4 JSON."""
+"""Read the medications from an exported chart: the output of `consilium records read --out`, or any FHIR R4 JSON."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from consilium.ledger.api import Refused
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 FILES_MAX: Final = 100_000
 ENDED: Final = frozenset({"cancelled", "completed", "entered-in-error", "not-taken", "stopped"})
-"""Of requests and statements: the patient does not take it, or not any more."""
+"""The statuses of requests and statements which mean that the patient is not taking the medicine."""
 _KINDS: Final = ("MedicationRequest", "MedicationStatement")
 
 
 class Charted(NamedTuple):
-    """A medicine as a chart has it."""
+    """A medication entry from a chart."""
 
     request: str
     """The resource's id."""
@@ -28,7 +28,7 @@ class Charted(NamedTuple):
 
 
 def medicines(path: Path) -> list[Charted]:
-    """Of a file or a folder. Raises Refused `cli.bad_value`, `cli.unreadable`."""
+    """Read the medications from a file or a folder. Raises Refused `cli.bad_value`, `cli.unreadable`."""
     files = sorted(path.glob("*.json"))[:FILES_MAX] if path.is_dir() else [path]
     resources = [one for file in files for one in values.resources(_read(file))]
     named = {

@@ -1,4 +1,4 @@
-"""What a prescription says to people: whose it is, and how it is taken."""
+"""Extract the patient's name and the dosage instructions from a prescription for display."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from consilium.ledger.api import Refused
 
 
 def patient_of(prescription: Prescription) -> str:
-    """The patient's name, as the doctor's document has it; nothing where it has none."""
+    """Return the patient's name from the prescriber's document, or an empty string."""
     try:
         document = document_of(prescription.bundle)
-    except Refused:  # another program signed it, and a list goes on
+    except Refused:  # another client may have signed an invalid document, and a list must still be shown
         return ""
     for request in document.of("MedicationRequest"):
         subject = request.value.get("subject")
@@ -44,7 +44,7 @@ def directions_of(prescription: Prescription) -> str:
 
 
 def _human(name: dict[str, Any]) -> str:
-    """A HumanName."""
+    """Format a FHIR HumanName."""
     given = name.get("given")
     parts = [*(given if isinstance(given, list) else [given]), name.get("family")]
     return str(name.get("text") or " ".join(str(one) for one in parts if one))

@@ -1,11 +1,12 @@
-"""Prescriptions, dispenses and tasks of FHIR R4, as national systems write them, in the words of this application.
+"""Parse FHIR R4 prescriptions, dispenses and tasks, as national e-prescribing systems write them.
 
-    prescription = read_prescription(raw)            # a MedicationRequest, with whatever it refers to
+    prescription = read_prescription(raw)            # a MedicationRequest with its referenced resources
     limits = limits_of(prescription, rules)          # `limits.py`
-    dispenses = read_dispenses(raw)                  # what a pharmacy's system says it gave
+    dispenses = read_dispenses(raw)                  # from a pharmacy's system
 
-A document of several medicines is several prescriptions (`read_orders`): each is sealed by itself, and no pharmacy
-reads the others. What cannot be used is refused by the name of the member; nothing is guessed. `fhir_out.py` writes.
+A document with several medicines becomes several prescriptions (`read_orders`). Each is encrypted separately, so a
+pharmacy cannot read the others. Errors name the invalid element, and nothing is guessed. `fhir_export.py` writes
+FHIR.
 """
 
 from __future__ import annotations
@@ -40,20 +41,20 @@ from consilium.formats import Document, Found, Member, values
 from consilium.ledger.api import Refused
 
 PART: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
-"""Germany's extension for one part of several, with a period of its own."""
+"""The German extension for one part of a multiple prescription, which has its own validity period."""
 PARTS_MAX: Final = 4
 LAST_DAY: Final = "https://gematik.de/fhir/erp/StructureDefinition/GEM_ERP_EX_ExpiryDate"
 GIVEN: Final = frozenset({"", "completed", "in-progress", "unknown"})
-"""The states of a MedicationDispense in which something was given, or is being."""
+"""The MedicationDispense statuses which mean that the medicine has been or is being dispensed."""
 BEING_GIVEN: Final = GIVEN | {"preparation"}
-"""Those that a pharmacy reports before it hands something over."""
+"""The statuses that are accepted in a report of a pending dispensing."""
 DISPENSED: Final = BEING_GIVEN | {"cancelled", "declined", "entered-in-error", "on-hold", "stopped"}
 NO_PRODUCTS: Final = "https://fhir.kbv.de/CodeSystem/KBV_CS_ERP_Medication_Type|"
-"""These codes say that there is no product number, but a text, a substance or a recipe."""
+"""The system of codes that mark a free-text, ingredient or compounded prescription and are not product numbers."""
 SECRETS: Final = ("AccessCode", "Secret")
-"""How systems of identifiers end that are no names, but let their reader act in a national service."""
+"""The suffixes of identifier systems whose values are access tokens for a national service and not identifiers."""
 OVER: Final = frozenset({"cancelled", "completed", "entered-in-error", "stopped"})
-"""The states of a MedicationRequest on which nothing is given any more."""
+"""The statuses of a MedicationRequest that has ended."""
 ORDERED: Final = OVER | {"", "active", "draft", "on-hold", "unknown"}
 NOT_DISPENSABLE: Final = OVER | {"draft", "on-hold"}
 """The statuses which say that a pharmacy must not dispense a MedicationRequest."""
@@ -65,7 +66,7 @@ INTENTS: Final = ORDER_INTENTS | {"proposal", "plan", "option"}
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """A MedicationRequest: the prescription, its state in the words of FHIR, and by which names others speak of it."""
+    """A parsed MedicationRequest with its FHIR status and the names that other resources use to refer to it."""
 
     prescription: Prescription
     status: str
@@ -74,7 +75,7 @@ class Order:
 
 @dataclass(frozen=True, slots=True)
 class Dispensed:
-    """A MedicationDispense, its state, the prescriptions that it names, and the day on which it was handed over."""
+    """A parsed MedicationDispense with its status, its authorising prescriptions and the day of handover."""
 
     dispense: Dispense
     status: str
@@ -84,7 +85,7 @@ class Dispensed:
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """Where another system says that a prescription stands, or what it asks for: `text` may be `claim` or `release`."""
+    """A parsed Task: another system's status for a prescription, or a request such as `claim` or `release` in `text`."""
 
     id: str
     status: str
@@ -99,14 +100,13 @@ class Task:
 
 
 def read_prescription(raw: bytes, rules: Rules | None = None) -> Prescription:
-    """The one prescription in a document. Without `rules`, those that come with the program for the country that the
-    document shows.
+    """Parse the only prescription in a document. `rules` defaults to the built-in rules for the document's country.
 
     Raises Refused `prescription.bad_document`, `prescription.bad_member`, `prescription.no_amount`, `bundle.*`.
     """
     orders = read_orders(raw, rules)
     if len(orders) > 1:
-        raise BAD_DOCUMENT(f"it has {len(orders)} prescriptions: issue each by itself")
+        raise BAD_DOCUMENT(f"it has {len(orders)} prescriptions: issue each one separately")
     require_dispensable(orders[0].prescription, is_new=True)
     return orders[0].prescription
 
@@ -170,7 +170,7 @@ def _request_id(request: Member) -> str:
 
 
 def read_orders(raw: bytes, rules: Rules | None = None) -> list[Order]:
-    """All prescriptions in a document, including those that `require_dispensable` refuses."""
+    """Parse all prescriptions in a document, including those that `require_dispensable` rejects."""
     document = document_of(raw)
     found = document.require("MedicationRequest")
     chosen = rules or rules_shown(document)
@@ -178,7 +178,7 @@ def read_orders(raw: bytes, rules: Rules | None = None) -> list[Order]:
 
 
 def rules_shown(document: Document) -> Rules:
-    """The rules that come with the program for the country whose profiles a document follows; else the plain ones."""
+    """Return the built-in rules of the country whose profiles the document uses, or else the general rules."""
     shown = {
         str(profile)
         for one in document.found
@@ -198,7 +198,7 @@ def _order(document: Document, found: Found, rules: Rules) -> Order:
     supply = request["dispenseRequest"]
     if supply["initialFill"]["quantity"]:
         raise supply["initialFill"].refuse(
-            "a first filling of its own is not known here: prescribe it by itself"
+            "a separate initial fill is not supported: issue it as its own prescription"
         )
     amount, unit = amount_of(supply["quantity"])
     if amount is not None:
@@ -234,7 +234,7 @@ def _order(document: Document, found: Found, rules: Rules) -> Order:
 
 
 def _written(document: Document, request: Member, period: Member, zone: tzinfo) -> date:
-    """The day of writing; some say it only of the whole document, or as the first day."""
+    """Return the date of the prescription, falling back to its first valid day and then to the document's date."""
     others = []
     if not document.of("MedicationDispense"):
         others += [member_of(one.value, "Composition")["date"] for one in document.of("Composition")]
@@ -243,12 +243,14 @@ def _written(document: Document, request: Member, period: Member, zone: tzinfo) 
         day = member.day(zone)
         if day is not None:
             return day
-    raise request["authoredOn"].refuse("nothing says when it was written")
+    raise request["authoredOn"].refuse("the date of the prescription is missing")
 
 
 def _part(request: Member) -> Member | None:
-    """The period of one part of several, whose numbers do not contradict each other. Raises Refused
-    `prescription.bad_member`."""
+    """Return the validity period of a part of a multiple prescription, or None if the request is not such a part.
+
+    Raises Refused `prescription.bad_member` if the extension is inconsistent.
+    """
     for extension in request["extension"]:
         if extension["url"].text() == PART:
             said = {one["url"].text(): one for one in extension["extension"]}
@@ -257,15 +259,17 @@ def _part(request: Member) -> Member | None:
             if not said.get("Kennzeichen", nothing)["valueBoolean"].truth():
                 if number or period:
                     raise extension.refuse(
-                        "it has a number or a period, and says that it is no part of several"
+                        "it has a part number or period but is not marked as a multiple prescription"
                     )
                 return None
             part = number["valueRatio"]["numerator"]["value"].whole()
             parts = number["valueRatio"]["denominator"]["value"].whole()
             if not 1 <= part <= parts or not 2 <= parts <= PARTS_MAX:
-                raise number.refuse(f"part {part} of {parts}: there are 2 to {PARTS_MAX}")
+                raise number.refuse(
+                    f"part {part} of {parts}: a multiple prescription has 2 to {PARTS_MAX} parts"
+                )
             if not period["start"]:
-                raise period["start"].refuse("a part needs its first day")
+                raise period["start"].refuse("a part of a multiple prescription needs a start date")
             return period
     return None
 
@@ -282,16 +286,18 @@ def _may_substitute(said: Member) -> bool:
 def read_dispenses(
     raw: bytes, prescription: Sequence[str] = (), *, states: Collection[str] = GIVEN
 ) -> list[Dispense]:
-    """What was given, by all MedicationDispenses of a document that are in one of the `states`; of one `prescription`
-    alone, where its names are told.
+    """Parse the MedicationDispenses whose status is in `states`, optionally only those for the named `prescription`.
 
-    Raises Refused `prescription.bad_document`, also where nothing was given, `prescription.bad_member`, `bundle.*`.
+    Raises Refused `prescription.bad_document` (also if nothing was dispensed), `prescription.bad_member`,
+    `bundle.*`.
     """
     dispensed = read_dispensed(raw)
     given = [one for one in dispensed if one.status in states and one.dispense.amount != 0]
     if not given:
         said = ", ".join(sorted({one.status for one in dispensed if one.status not in states}))
-        raise BAD_DOCUMENT(f"nothing was given: {f'the status is {said}' if said else 'the quantity is 0'}")
+        raise BAD_DOCUMENT(
+            f"nothing was dispensed: {f'the status is {said}' if said else 'the quantity is 0'}"
+        )
     return [
         one.dispense
         for one in given
@@ -300,7 +306,10 @@ def read_dispenses(
 
 
 def read_dispensed(raw: bytes) -> list[Dispensed]:
-    """All MedicationDispenses of a document, whatever their state. Raises as `read_dispenses`."""
+    """Parse every MedicationDispense in a document, whatever its status.
+
+    Raises the same errors as `read_dispenses`.
+    """
     document = document_of(raw)
     found = document.require("MedicationDispense")
     return [_dispensed(document, one) for one in found]
@@ -332,7 +341,10 @@ def _dispensed(document: Document, found: Found) -> Dispensed:
 
 
 def read_task(raw: bytes) -> Task:
-    """The one Task of a document. Raises Refused `prescription.bad_document`, `prescription.bad_member`, `bundle.*`."""
+    """Parse the only Task in a document.
+
+    Raises Refused `prescription.bad_document`, `prescription.bad_member`, `bundle.*`.
+    """
     document = document_of(raw)
     found = document.of("Task")
     if len(found) != 1:
@@ -358,7 +370,7 @@ def read_task(raw: bytes) -> Task:
 
 
 def _names(document: Document, found: Found) -> Names:
-    """By what others speak of a resource: its identifiers, its id, and the identifiers of its document."""
+    """Return the names that can refer to a resource: its identifiers, its Bundle's identifiers and its id."""
     own = member_of(found.value, found.kind)["identifier"].names()
     is_alone = found.container is None and len(document.of(found.kind)) == 1
     bundles = document.of("Bundle") if is_alone else []
@@ -367,7 +379,7 @@ def _names(document: Document, found: Found) -> Names:
 
 
 def _referred(document: Document, source: Found, reference: Member) -> Names:
-    """The names of what a Reference means."""
+    """Return the names of the resource that a Reference points to."""
     target = document.follow(reference.value, source)
     if target is not None:
         return _names(document, target)
@@ -378,8 +390,7 @@ def _referred(document: Document, source: Found, reference: Member) -> Names:
 
 
 def _person(document: Document, source: Found, reference: Member) -> Names:
-    """By what a person or an institution is known. An id counts only where there is nothing better: another document
-    gives the same person another."""
+    """Return the identifiers of a person or institution. A resource id is a last resort, as it varies by document."""
     target = document.follow(reference.value, source)
     identified = () if target is None else member_of(target.value, target.kind)["identifier"].names()
     found = (*reference["identifier"].names(), *identified)
@@ -394,8 +405,7 @@ def _id_of(reference: str) -> str:
 
 
 def _medicine(document: Document, source: Found, said: Member) -> tuple[str, Names]:
-    """A medicine as people call it, and its product numbers. One that the pharmacy makes, or chooses by its substance,
-    has none."""
+    """Return a medicine's display name and product codes. Compounded and ingredient prescriptions have no codes."""
     concept, substances = said["medicationCodeableConcept"], []
     target = document.follow(said["medicationReference"].value, source)
     if target is not None:
@@ -410,11 +420,11 @@ def _medicine(document: Document, source: Found, said: Member) -> tuple[str, Nam
     return next((one for one in (*called, made_of, *products) if one), ""), products[:NAMES_MAX]
 
 
-# --- marks ----------------------------------------------------------------------------------------------------------
+# --- markers that select the rules ------------------------------------------------------------------------------------
 
 
 def _around(document: Document, found: Found) -> Iterator[Any]:
-    """What says which rules hold: the request, its medicine, who pays, and the cover of its document."""
+    """Yield the resources that determine which rules apply: the request, its medication, coverage and Composition."""
     yield {name: value for name, value in found.value.items() if name != "contained"}
     references = [found.value.get("medicationReference"), *_listed(found.value.get("insurance"))]
     for reference in references:
@@ -430,7 +440,7 @@ def _listed(value: Any) -> list[Any]:
 
 
 def _marks(value: Any) -> Iterator[str]:
-    """Codings as `system|code`, and the addresses of extensions that say true."""
+    """Yield each coding as `system|code`, and the URL of each extension whose value is true."""
     if isinstance(value, list):
         for one in value:
             yield from _marks(one)

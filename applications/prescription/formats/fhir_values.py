@@ -1,4 +1,4 @@
-"""What FHIR says of medicines: how much, in units that others of their kind have too, and how often."""
+"""Parse FHIR quantities and durations for medicines, normalising their units."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ OTHERS: Final = frozenset(
         "Task",
     }
 )
-"""Never taken along: they are other prescriptions, or speak of them."""
+"""Resource types that are never included in an excerpt, because they are or describe other prescriptions."""
 
 _DAYS: Final = {
     **dict.fromkeys(("a", "year", "years"), Decimal(365)),
@@ -39,7 +39,7 @@ _METRIC: Final = {
     **dict.fromkeys(("g", "gram"), ("g", Decimal(1))),
     **dict.fromkeys(("mg", "milligram"), ("g", Decimal("0.001"))),
 }
-"""Units of which one is a multiple of the other: a bottle may be given in millilitres that was prescribed in litres."""
+"""Metric units with their base unit and factor, so that litres can be prescribed and millilitres dispensed."""
 _WORDS: Final = {
     **dict.fromkeys(("tab", "tabs", "tbl", "tabl", "tablette", "tabletten", "tablet"), "tablet"),
     **dict.fromkeys(("cap", "caps", "kps", "kapsel", "kapseln", "capsule"), "capsule"),
@@ -49,25 +49,27 @@ _WORDS: Final = {
 
 
 def document_of(raw: bytes) -> Document:
-    """A file. Raises Refused `prescription.bad_document`, or `bundle.*` where it is no sound JSON or XML."""
+    """Parse a FHIR file. Raises Refused `prescription.bad_document`, or `bundle.*` for malformed JSON or XML."""
     return Document(raw, BAD_DOCUMENT)
 
 
 def member_of(value: Any, name: str) -> Member:
-    """A resource, or something like it. Its members are refused with `prescription.bad_member`."""
+    """Wrap a FHIR value so that its invalid elements raise `prescription.bad_member`."""
     return Member(value, name, BAD_MEMBER)
 
 
 def taken(document: Document, wanted: Found) -> bytes:
-    """A resource with all that it refers to. Where the document is about nothing else, that is the document as it
-    came, to the byte: signatures over it stay good."""
+    """Return a resource and everything that it refers to.
+
+    If it is the only one of its type, return the document byte for byte so that signatures over it stay valid.
+    """
     if len(document.of(wanted.kind)) == 1 and wanted.container is None:
         return document.raw
     return document.excerpt(wanted, document.reached(wanted, OTHERS))
 
 
 def days_of(duration: Member) -> int:
-    """A Duration in days, rounded up. Raises Refused `prescription.bad_member`."""
+    """Convert a Duration to days, rounding up. Raises Refused `prescription.bad_member`."""
     if not duration:
         return 0
     number = duration["value"].number()
@@ -75,7 +77,7 @@ def days_of(duration: Member) -> int:
         raise duration["value"].refuse("missing")
     unit = (duration["code"].text() or duration["unit"].text()).strip("{}").casefold()
     if unit not in _DAYS:
-        raise duration["code"].refuse(f"{unit!r} is no unit of time: d, wk, mo or a")
+        raise duration["code"].refuse(f"{unit!r} is not a unit of time: use d, wk, mo or a")
     days = math.ceil(number * _DAYS[unit])
     if days > DAYS_MAX:
         raise duration.refuse(f"{days} days")
@@ -83,8 +85,10 @@ def days_of(duration: Member) -> int:
 
 
 def amount_of(quantity: Member) -> tuple[Decimal | None, str]:
-    """A Quantity, in a unit that others of its kind have too; None where there is none. Raises Refused
-    `prescription.bad_member`."""
+    """Return a Quantity's value and normalised unit. The value is None if the Quantity is absent.
+
+    Raises Refused `prescription.bad_member`.
+    """
     if not quantity:
         return None, ""
     number = quantity["value"].number()

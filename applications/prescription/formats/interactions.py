@@ -1,13 +1,12 @@
-"""Which medicines do not go together, as far as a table says: of an institution that has one, and none comes with the
-program.
+"""Check for drug interactions against a table that the institution supplies. No table is built in.
 
-The table is CSV with a line of titles, in any order:
+The table is CSV with a header row, and its columns can be in any order:
 
     first,second,severity,sentence
     http://www.whocc.no/atc|B01AA03,http://www.whocc.no/atc|M01A*,serious,Both slow clotting: bleeding.
 
-A code stands with its system, as in a FHIR search, or alone, for every system. One that ends in `*` means all codes
-that begin so. What is found is told in the table's order: the worst stands first in it.
+A code is written as `system|code`, or alone to match any system. A trailing `*` matches a prefix. Results are
+reported in the table's order, so list the most serious interactions first.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ TITLES: Final = ("first", "second", "severity", "sentence")
 
 
 class Interaction(NamedTuple):
-    """Two medicines that do not go together, by their names, and what the table says of that."""
+    """An interaction between two named medicines, with the table's severity and description."""
 
     first: str
     second: str
@@ -36,14 +35,14 @@ class Interaction(NamedTuple):
 
 
 class Checked(NamedTuple):
-    """What a table says of some medicines, and of which it says nothing at all."""
+    """The interactions that were found, and the medicines that the table does not mention at all."""
 
     found: Sequence[Interaction]
     unknown: Sequence[str]
 
 
 class Interactions:
-    """A table, read and indexed."""
+    """An indexed drug interaction table."""
 
     def __init__(self, rows: Sequence[tuple[str, str, str, str]]) -> None:
         self._rows = rows
@@ -53,7 +52,7 @@ class Interactions:
                 self._places[row[side]][side].add(place)
 
     def among(self, medicines: Mapping[str, Collection[str]]) -> Checked:
-        """What it says of medicines that are taken together, given as names with their codes (`system|code`)."""
+        """Check medicines that are taken together, given as a mapping from name to codes (`system|code`)."""
         met = {name: self._met(codes) for name, codes in medicines.items()}
         found: list[tuple[int, Interaction]] = []
         for (one, (one_first, one_second)), (other, (other_first, other_second)) in combinations(
@@ -66,7 +65,7 @@ class Interactions:
         return Checked([one for _, one in sorted(found)], unknown)
 
     def _met(self, codes: Collection[str]) -> tuple[set[int], set[int]]:
-        """The rows that name one of these codes, first or second."""
+        """Return the rows that match one of these codes in the first column, and those that do in the second."""
         keys = {key for code in codes for key in _keys(code)} & self._places.keys()
         first, second = set[int](), set[int]()
         for key in keys:
@@ -76,25 +75,25 @@ class Interactions:
 
 
 def read(path: Path) -> Interactions:
-    """A table from its file. Raises Refused `cli.bad_value`, which names the line, and `cli.unreadable`."""
+    """Read an interaction table. Raises Refused `cli.bad_value` with the line number, and `cli.unreadable`."""
     try:
         table = csv_reader.read_table(read_given(path, TABLE_BYTES_MAX), TITLES, allow_short_rows=True)
     except ValueError as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
     order = [index for title in TITLES if (index := table.column(title)) is not None]
     if len(order) < len(TITLES):
-        raise Refused("cli.bad_value", f"{path}: the first line must say {','.join(TITLES)}")
+        raise Refused("cli.bad_value", f"{path}: the header row must contain {','.join(TITLES)}")
     rows = []
     for line, cells in table.rows:
         first, second, severity, sentence = row = [cells[index] for index in order]
         if not all(row):
-            raise Refused("cli.bad_value", f"{path}, line {line}: {len(TITLES)} cells, none empty")
+            raise Refused("cli.bad_value", f"{path}, line {line}: all {len(TITLES)} cells must be filled in")
         rows.append((first, second, severity, sentence))
     return Interactions(rows)
 
 
 def _keys(code: str) -> Iterator[str]:
-    """All that a table may say for a code."""
+    """Yield every table pattern that matches a code."""
     for text, start in ((code, code.rfind("|") + 1), (code.rpartition("|")[2], 0)):
         yield text
         for end in range(start, len(text) + 1):

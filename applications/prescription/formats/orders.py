@@ -1,4 +1,4 @@
-"""What a doctor prescribes, from a document or as it was typed, with the limits that follow from a country's rules."""
+"""Turn a FHIR document or a typed order into prescriptions, with the limits that a country's rules impose."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from consilium.ledger.api import Refused
 
 
 class Ordered(NamedTuple):
-    """A prescription of one medicine, what holds for it, and from where these rules are; nothing for the plain ones."""
+    """A prescription for one medicine with its limits. `source` names the rules, and is empty for the general ones."""
 
     prescription: Prescription
     limits: Limits
@@ -38,10 +38,10 @@ async def ordered(
     country: str | None,
     on_skipped: Callable[[fhir.Order], None] = lambda request: None,
 ) -> Sequence[Ordered]:
-    """One for each medicine. The rules are those that are in force in the network: for the `country`, or for the one
-    that a document shows. `on_skipped` is called with each request that is left out because it has ended.
+    """Return one prescription for each medicine, under the network's rules for `country` or the document's country.
 
-    Raises Refused `prescription.*`, `bundle.*`, `cli.unreadable`.
+    `on_skipped` is called with each request that is omitted because it has ended. Raises Refused `prescription.*`,
+    `bundle.*`, `cli.unreadable`.
     """
     time_ms = await session.tip_ms()
     if isinstance(order, Path):
@@ -55,7 +55,7 @@ async def ordered(
         known = ", ".join(name for name in form.shipped() if name != PLAIN)
         raise Refused(
             "cli.bad_value",
-            f"{country[:40]!r}: there are rules of {known}; without a country, plain ones hold",
+            f"{country[:40]!r}: rules exist for {known}; omit the country to use the general rules",
         )
     requests = fhir.read_orders(raw, rules)
     found = [one.prescription for one in requests if one.status not in fhir.OVER]
@@ -66,7 +66,7 @@ async def ordered(
         if request.status in fhir.OVER:
             on_skipped(request)
     if until_ms is not None:
-        # A date that was typed is the end of that day in UTC, and means that day everywhere.
+        # A typed date arrives as the end of that day in UTC, and means the same date in every time zone.
         zone = ZoneInfo(rules.zone) if until_ms % DAY_MS else UTC
         last_day = datetime.fromtimestamp((until_ms - 1) / 1000, zone).date()
         found = [msgspec.structs.replace(one, last_day=last_day) for one in found]

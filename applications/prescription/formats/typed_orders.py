@@ -1,4 +1,4 @@
-"""What a doctor or a pharmacist types, as the FHIR resources that everybody else writes."""
+"""Build FHIR MedicationRequest and MedicationDispense resources from what a prescriber or pharmacist types."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from consilium.applications.prescription.model.document import Dispense, Prescri
 from consilium.ledger.api import Refused
 
 PACK: Final = "urn:consilium:pack"
-"""The extension with what the patient keeps of a pack: a recall is found by it."""
+"""The extension that holds the patient's receipt for a pack, which is used to check for recalls."""
 
 _AMOUNT: Final = re.compile(r"([0-9]{1,9}(?:[.,][0-9]{1,4})?)\s*([^\s\d]\D{0,40})?")
 _THOUSANDS: Final = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
 
 
 class Amount(NamedTuple):
-    """So much of something. Where no unit was typed, that of the prescription is meant."""
+    """A quantity with an optional unit. An empty unit means the prescription's unit."""
 
     value: Decimal
     unit: str = ""
@@ -34,10 +34,10 @@ class Amount(NamedTuple):
 
 
 def amount(text: str) -> Amount:
-    """An amount as people write it: `20`, `20 capsules`, `2.5 ml`, `2,5ml`. Raises Refused `cli.bad_value`."""
+    """Parse a quantity such as `20`, `20 capsules`, `2.5 ml` or `2,5ml`. Raises Refused `cli.bad_value`."""
     typed = _AMOUNT.fullmatch(text.strip())
     if typed is None or not Decimal(typed[1].replace(",", ".")):
-        raise Refused("cli.bad_value", f"{text[:80]!r}: give 20, 20 capsules or 2.5 ml")
+        raise Refused("cli.bad_value", f"{text[:80]!r}: give a quantity such as 20, 20 capsules or 2.5 ml")
     if _THOUSANDS.fullmatch(typed[1]):
         whole = re.sub("[.,]", "", typed[1])
         raise Refused("cli.bad_value", f"{text[:80]!r}: is that {whole}? Write it without a point or comma")
@@ -45,12 +45,12 @@ def amount(text: str) -> Amount:
 
 
 def counted(amount: Amount) -> tuple[Decimal | None, str]:
-    """The same in the unit in which prescriptions count: `20 Kapseln` are 20 capsules, `0.1 l` 100 mL."""
+    """Normalise a quantity's unit, so that `20 Kapseln` becomes 20 capsules and `0.1 l` becomes 100 mL."""
     return amount_of(member_of(_quantity(amount), "amount"))
 
 
 class Order(NamedTuple):
-    """A prescription of one medicine. `code` is `system|code`, or None; `amount` is given at one time."""
+    """A typed order for one medicine. `code` is `system|code` or None, and `amount` is the quantity for each fill."""
 
     medicine: str
     code: str | None
@@ -63,7 +63,7 @@ class Order(NamedTuple):
 
 
 def request(order: Order, doctor: str, written: datetime) -> bytes:
-    """A Bundle with one MedicationRequest."""
+    """Build a Bundle with the MedicationRequest for an order."""
     supply: dict[str, Any] = {
         "quantity": _quantity(order.amount),
         "numberOfRepeatsAllowed": order.refills,
@@ -91,9 +91,9 @@ def request(order: Order, doctor: str, written: datetime) -> bytes:
 def dispense(
     prescription: Prescription | None, given: Amount | None, handed_over: datetime, event: str = ""
 ) -> Dispense:
-    """What a pharmacy gives of a prescription, with a MedicationDispense of it: so much, or all that can be given.
+    """Build a dispense for a quantity, or for all that is available if `given` is None.
 
-    Its id follows from the `event`, where that is said: who types the same again means the same.
+    If `event` is given, the id is derived from it, so that a repeated command is recognised as a duplicate.
     """
     products = () if prescription is None else prescription.products
     medicine = "as prescribed" if prescription is None else prescription.medicine
@@ -119,14 +119,11 @@ def dispense(
 
 
 def with_packs(dispense: Dispense, notes: Sequence[str]) -> Dispense:
-    """The same with the notes of the packs that it is, for the patient.
-
-    Raises Refused `cli.bad_value` where a pharmacy's system wrote XML.
-    """
+    """Add the patient's pack receipts to a dispense. Raises Refused `cli.bad_value` if its resource is XML."""
     try:
         resource = json.loads(dispense.resource)
     except ValueError:
-        raise Refused("cli.bad_value", "packs are added to a MedicationDispense in JSON") from None
+        raise Refused("cli.bad_value", "packs can be added only to a MedicationDispense in JSON") from None
     added = [{"url": PACK, "valueString": note} for note in notes]
     resource["extension"] = [*resource.get("extension", ()), *added]
     return msgspec.structs.replace(dispense, resource=json.dumps(resource, ensure_ascii=False).encode())

@@ -1,10 +1,10 @@
-"""Amounts in the prescription's unit, and their parts of the whole, in which the chain counts.
+"""Convert between quantities in the prescription's unit and the parts that the ledger counts.
 
-A filling takes the parts between what was given before and what is given after it. So rounding never adds up: when the
-last tablet is given, the last part is.
+A fill takes the difference between the cumulative parts before and after it. Rounding errors therefore do not
+accumulate, and the last tablet takes the last part.
 
-Thirteen of sixty tablets would say that there are sixty: no other share is the same. So the chain is told a little less
-of what was given within a portion, by up to one tablet: how much less only the slip's readers know.
+An exact fraction such as 13/60 would reveal that 60 tablets were prescribed. Within a portion, the ledger is
+therefore told up to one unit less than was dispensed, by an offset that only the slip's readers know.
 """
 
 from __future__ import annotations
@@ -20,32 +20,34 @@ from consilium.ledger.api import Tag
 
 AMOUNT_MAX: Final = Decimal(10) ** 12
 PLACES_MAX: Final = 6
-"""Behind the point."""
+"""The maximum number of decimal places in a quantity."""
 
 _LESS: Final = Tag("consilium/prescription/less/1")
 
 
 def is_amount(amount: Decimal) -> bool:
-    """Whether so much can be given."""
+    """Return whether a quantity is positive and within the limits of size and precision."""
     exponent = amount.as_tuple().exponent
     return isinstance(exponent, int) and exponent >= -PLACES_MAX and 0 < amount <= AMOUNT_MAX
 
 
 def require_amount(amount: Decimal) -> Decimal:
-    """An amount that can be given. Raises Refused `prescription.no_amount`."""
+    """Return the quantity if it is valid. Raises Refused `prescription.no_amount`."""
     if not is_amount(amount):
-        raise NO_AMOUNT(f"{amount!s:.40}: more than 0, with {PLACES_MAX} places behind the point at most")
+        raise NO_AMOUNT(f"{amount!s:.40}: it must be more than 0, with at most {PLACES_MAX} decimal places")
     return amount
 
 
 def parts_of(given: Decimal | Fraction, total: Decimal) -> int:
-    """How many parts are gone once so much was given."""
+    """Convert a cumulative dispensed quantity to parts, rounding down."""
     return int(WHOLE * Fraction(given) // Fraction(total))
 
 
 def told_of(given: Decimal | Fraction, limits: Limits, key: bytes) -> int:
-    """How many parts are gone on the chain once so much was given. `key` is the slip's document key. Portions end where
-    they do."""
+    """Return the blurred number of parts that the ledger records for a cumulative quantity.
+
+    `key` is the slip's document key. The result is exact at the boundaries of portions.
+    """
     portion, exact = Fraction(limits.portion), Fraction(given)
     if exact >= limits.total:
         return parts_of(exact, limits.total)
@@ -55,17 +57,17 @@ def told_of(given: Decimal | Fraction, limits: Limits, key: bytes) -> int:
 
 
 def given_of(parts: int, total: Decimal) -> Fraction:
-    """How much so many parts are."""
+    """Convert parts to a quantity."""
     return Fraction(total) * parts / WHOLE
 
 
 def most_of(portion: Decimal, total: Decimal) -> int:
-    """The parts that a portion takes at most, wherever it begins."""
+    """Return the maximum number of parts that one portion can take, wherever it starts."""
     return min(-int(-WHOLE * Fraction(portion) // Fraction(total)), WHOLE)
 
 
 def written(amount: Decimal | Fraction) -> str:
-    """As people write it: `20`, `2.5`."""
+    """Format a quantity without trailing zeros, such as `20` or `2.5`."""
     value = (
         amount if isinstance(amount, Decimal) else round(Decimal(amount.numerator) / amount.denominator, 3)
     )

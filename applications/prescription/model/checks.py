@@ -1,7 +1,7 @@
-"""What a reader holds the sealed text to, and a pharmacy's own dispense: the contract cannot see either.
+"""Client-side checks of the decrypted prescription and of a pharmacy's dispense, which the contract cannot see.
 
-Callers run these under `reading()`: this side's program refuses because of what the other side sealed. Where the
-contract refuses for the same reason, the code is the same; here the limits are exact, there they are rounded.
+Callers run them inside `reading()`, which attributes an error to the other party's encrypted data. If the contract
+has the same check, the error code is the same. The limits here are exact, while the contract's are rounded.
 """
 
 from __future__ import annotations
@@ -37,16 +37,17 @@ from consilium.contracts.api import identity
 from consilium.ledger.api import StateReader
 
 UNSAID: Final = frozenset({"", "1"})
-"""Units that say nothing."""
+"""The units that are compatible with any other unit."""
 
 
 def require_sound(limits: Limits) -> None:
-    """That the numbers do not contradict each other. Raises Refused `prescription.bad_limits`,
-    `prescription.no_amount`."""
+    """Check that the limits are consistent. Raises Refused `prescription.bad_limits`, `prescription.no_amount`."""
     require_amount(limits.total)
     require_amount(limits.portion)
     if limits.portion > limits.total:
-        raise contract.BAD_LIMITS(f"{written(limits.portion)} at a time, and {written(limits.total)} in all")
+        raise contract.BAD_LIMITS(
+            f"{written(limits.portion)} at a time is more than the total of {written(limits.total)}"
+        )
     if limits.from_ms >= limits.until_ms:
         raise contract.BAD_LIMITS(f"it ends {_day(limits.until_ms, limits)}, before it begins")
     if limits.portion * limits.fills < limits.total:
@@ -56,28 +57,30 @@ def require_sound(limits: Limits) -> None:
 
 
 def require_text(state: StateReader, *, text: Text, key: bytes, clinic: bytes, chain_id: bytes) -> None:
-    """That a doctor signed it for this slip who worked at the institution that issued it, and might prescribe.
+    """Check that the text was signed for this slip by an accredited doctor of the issuing institution.
 
-    What counts is the moment of signing: who leaves an institution has prescribed before. An issuer who takes an
-    accreditation back with an end in the past ends the prescriptions signed after that too.
+    The time of signing counts, so a prescription stays valid after its doctor leaves. Backdating the end of an
+    accreditation invalidates prescriptions that were signed after that time.
     """
     if (text.key, text.clinic) != (key, clinic):
         raise TEXT_DIFFERS("it belongs to another slip")
     if not is_signed(text, chain_id):
-        raise NOT_SIGNED("the signature is wrong")
+        raise NOT_SIGNED("the signature is invalid")
     doctor = identity.IDENTITIES.get(state, text.doctor)
     if doctor is None or doctor.kind != identity.PRACTITIONER or doctor.sponsor != text.clinic:
         raise NOT_SIGNED(text.doctor.hex())
     if not _spoke_for(state, text.doctor_key, text.doctor, text.signed_ms):
-        raise NOT_SIGNED("the key was not the doctor's, or not any more")
+        raise NOT_SIGNED("the key did not belong to the doctor at the time of signing")
     if not contract.accredited(state, text.doctor, "prescribe", text.signed_ms):
         raise contract.NOT_ACCREDITED(f"to prescribe: {text.doctor.hex()}")
     require_sound(text.limits)
 
 
 def signed_alone(state: StateReader, *, note: Note, key: bytes, chain_id: bytes) -> Note:
-    """The entries that their pharmacies signed for the slip with this key. Whoever holds a slip can seal others, too;
-    how much was given, the ledger knows."""
+    """Return the dispensing record with only the entries that their pharmacies validly signed for this slip.
+
+    Any holder of the slip could encrypt forged entries. The ledger remains authoritative for the dispensed total.
+    """
     resources = (*note.resources, *[()] * len(note.entries))
     kept = [
         (entry, papers)
@@ -90,13 +93,13 @@ def signed_alone(state: StateReader, *, note: Note, key: bytes, chain_id: bytes)
 
 
 def who_has(state: StateReader, key: bytes) -> bytes | None:
-    """Whose key it is or was; None where the ledger does not know it."""
+    """Return the current or former owner of a key, or None if the ledger does not know the key."""
     known = identity.KEYS.get(state, key)
     return None if known is None else known.identity
 
 
 def _spoke_for(state: StateReader, key: bytes, who: bytes, time_ms: int) -> bool:
-    """Whether a key was somebody's at that time."""
+    """Return whether a key was valid for this identity at the given time."""
     own = identity.KEYS.get(state, key)
     if own is None or own.identity != who:
         return False
@@ -104,8 +107,10 @@ def _spoke_for(state: StateReader, key: bytes, who: bytes, time_ms: int) -> bool
 
 
 def require_time(limits: Limits, note: Note, time_ms: int) -> None:
-    """That something can be given now. Raises Refused `prescription.before_its_time`, `prescription.past_its_end`,
-    `prescription.rest_too_late`."""
+    """Check that the prescription can be dispensed at this time.
+
+    Raises Refused `prescription.before_its_time`, `prescription.past_its_end`, `prescription.rest_too_late`.
+    """
     if time_ms < limits.from_ms:
         raise contract.BEFORE_ITS_TIME(f"it begins on {_day(limits.from_ms, limits)}")
     if time_ms >= limits.until_ms:
@@ -115,18 +120,21 @@ def require_time(limits: Limits, note: Note, time_ms: int) -> None:
 
 
 def require_transfers(limits: Limits, count: int) -> None:
-    """That it may go from one pharmacy to another so often. Raises Refused `prescription.too_often`."""
+    """Check that `count` transfers between pharmacies are allowed. Raises Refused `prescription.too_often`."""
     if count > limits.transfers:
         raise contract.TOO_OFTEN(f"{limits.transfers} transfers are allowed{_by(limits)}")
 
 
 def require_dispenses(text: Text, note: Note, dispenses: Sequence[Dispense]) -> None:
-    """That they are for this patient, of a product that is allowed, and were not booked before. Raises Refused
-    `prescription.other_patient`, `prescription.substitution_forbidden`, `prescription.given_already`."""
+    """Check that the dispenses are new, for this patient, and for a permitted product.
+
+    Raises Refused `prescription.other_patient`, `prescription.substitution_forbidden`,
+    `prescription.given_already`.
+    """
     known, prescription = note.dispenses(), text.prescription
     for dispense in dispenses:
         if dispense.id in known:
-            raise GIVEN_ALREADY(f"{dispense.id} was booked before")
+            raise GIVEN_ALREADY(f"{dispense.id} is already recorded")
         known.add(dispense.id)
         if is_same(prescription.patient, dispense.patient) is False:
             raise OTHER_PATIENT(f"{dispense.id} is for another patient")
@@ -137,10 +145,10 @@ def require_dispenses(text: Text, note: Note, dispenses: Sequence[Dispense]) -> 
 def amount_of(
     text: Text, note: Note, dispenses: Sequence[Dispense], time_ms: int, *, is_emergency: bool = False
 ) -> Decimal:
-    """How much the dispenses give together; where one does not say it in a unit that counts, all that may be given now.
+    """Return the dispenses' total quantity, or all that is available now if one of them has no quantity.
 
-    Raises Refused `prescription.other_unit`, `prescription.no_amount`, and, but for an emergency,
-    `prescription.too_early`.
+    Raises Refused `prescription.other_unit`, `prescription.no_amount`, and `prescription.too_early` unless it is an
+    emergency.
     """
     for dispense in dispenses:
         require_unit(text.limits, dispense.unit)
@@ -149,14 +157,14 @@ def amount_of(
         return require_amount(sum(amounts, Decimal(0)))
     amount, again_day = ready(text.limits, note, time_ms)
     if amount <= 0 and again_day and not is_emergency:
-        raise contract.TOO_EARLY(f"again on {again_day}")
+        raise contract.TOO_EARLY(f"the next fill is due on {again_day}")
     if amount <= 0:
-        raise NO_AMOUNT("nothing is left to give now")
+        raise NO_AMOUNT("nothing is left to dispense now")
     return amount
 
 
 def ready(limits: Limits, note: Note, time_ms: int) -> tuple[Decimal, str]:
-    """How much may be given now, and from which day on more may, if it must wait."""
+    """Return the quantity that can be dispensed now, and the date of the next portion if it is not yet due."""
     begun, again_ms = _portion(limits, note.entries)
     waits = time_ms < again_ms
     amount = min(begun if waits else limits.portion, limits.total - note.given())
@@ -164,20 +172,22 @@ def ready(limits: Limits, note: Note, time_ms: int) -> tuple[Decimal, str]:
 
 
 def last_day(limits: Limits) -> str:
-    """On which something is given, in the country's time."""
+    """Return the last day on which the prescription can be dispensed, in its country's time zone."""
     return _day(limits.until_ms - 1, limits)
 
 
 def require_unit(limits: Limits, unit: str) -> None:
-    """Raises Refused `prescription.other_unit`."""
+    """Raise Refused `prescription.other_unit` if the unit is incompatible with the prescription's."""
     one, other = _plain(limits.unit), _plain(unit)
     if one != other and not {one, other} & UNSAID:
         raise OTHER_UNIT(f"{unit} instead of {limits.unit}")
 
 
 def require_amount_left(limits: Limits, note: Note, amount: Decimal, time_ms: int) -> None:
-    """That so much may be given now. Raises Refused `prescription.more_than_prescribed`, `prescription.too_early`,
-    `prescription.no_amount`."""
+    """Check that this quantity can be dispensed now.
+
+    Raises Refused `prescription.more_than_prescribed`, `prescription.too_early`, `prescription.no_amount`.
+    """
     require_amount(amount)
     left = limits.total - note.given()
     if amount > left or amount > limits.portion:
@@ -189,11 +199,11 @@ def require_amount_left(limits: Limits, note: Note, amount: Decimal, time_ms: in
     ready, again_ms = _portion(limits, note.entries)
     if amount > ready and time_ms < again_ms:
         until = f"; until then {written(ready)} {limits.unit}".rstrip() if ready else ""
-        raise contract.TOO_EARLY(f"again on {_day(again_ms, limits)}{until}")
+        raise contract.TOO_EARLY(f"the next fill is due on {_day(again_ms, limits)}{until}")
 
 
 def is_same(ones: Sequence[str], others: Sequence[str]) -> bool | None:
-    """Whether two lists of names mean the same; None where they have no system in common, so that nobody can say."""
+    """Return whether two lists of identifiers denote the same entity, or None if they have no system in common."""
     if set(ones) & set(others):
         return True
     systems = {one.partition("|")[0] for one in ones if "|" in one}
@@ -201,7 +211,7 @@ def is_same(ones: Sequence[str], others: Sequence[str]) -> bool | None:
 
 
 def _portion(limits: Limits, entries: Sequence[Entry]) -> tuple[Decimal, int]:
-    """What is left of the portion that was begun last, and when the next may begin: as the contract counts, exactly."""
+    """Return the remainder of the current portion and the time of the next, like the contract but without rounding."""
     ready, again_ms = Decimal(0), 0
     for entry in entries:
         if entry.act == "reverse":
@@ -214,7 +224,7 @@ def _portion(limits: Limits, entries: Sequence[Entry]) -> tuple[Decimal, int]:
 
 
 def _days_later(time_ms: int, limits: Limits) -> int:
-    """The beginning of the day on which the next portion may be given."""
+    """Return the start of the day on which the next portion is due."""
     if not limits.every_days:
         return time_ms
     day = _local(time_ms, limits).replace(hour=0, minute=0, second=0, microsecond=0)
@@ -229,7 +239,7 @@ def _local(time_ms: int, limits: Limits) -> datetime:
     zone: tzinfo
     try:
         zone = ZoneInfo(limits.zone)
-    except (ZoneInfoNotFoundError, ValueError):  # a computer may lack the table of zones
+    except (ZoneInfoNotFoundError, ValueError):  # the computer may have no time zone database
         zone = UTC
     return datetime.fromtimestamp(time_ms / 1000, zone)
 
@@ -239,5 +249,5 @@ def _by(limits: Limits) -> str:
 
 
 def _plain(unit: str) -> str:
-    """`{tablet}`, `Tablets` and `tablet(s)` are one."""
+    """Normalise a unit, so that `{tablet}`, `Tablets` and `tablet(s)` compare equal."""
     return unit.strip("{} ").casefold().removesuffix("(s)").removesuffix("s")

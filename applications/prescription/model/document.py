@@ -1,8 +1,8 @@
-"""What the chain never sees of a prescription: the sealed text, and the note of what was given.
+"""A prescription's encrypted off-chain data: the prescription text and the dispensing record (note).
 
-The text is the doctor's FHIR Bundle with plain limits beside it, signed by the doctor for this one slip, so that nobody
-puts it behind another. The note says what pharmacies gave so far. Each entry is signed by its pharmacy: the next one
-cannot change it.
+The text is the doctor's FHIR Bundle with explicit limits. The doctor signs it for one slip, so it cannot be
+attached to another. The note lists what has been dispensed. Each pharmacy signs its own entries, so a later
+pharmacy cannot alter them.
 """
 
 from __future__ import annotations
@@ -32,20 +32,23 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 Word = Annotated[str, msgspec.Meta(max_length=WORD_CHARS_MAX)]
 Names = Annotated[tuple[Word, ...], msgspec.Meta(max_length=NAMES_MAX)]
-"""By which a person or a product may be known: `system|value` of each identifier or coding. Two are the same where they
-share one, and differ where they have one of the same system and none in common."""
+"""The identifiers or codings of a person or product, as `system|value`.
+
+Two lists match if they share a value, and conflict if they share a system but no value.
+"""
 Few = Annotated[int, msgspec.Meta(ge=0, le=100_000)]
 Resource = Annotated[bytes, msgspec.Meta(max_length=texts.OPEN_BYTES_MAX)]
 
 
-# --- what both sides know of a prescription --------------------------------------------------------------------------
+# --- the parsed prescription ------------------------------------------------------------------------------------------
 
 
 class Prescription(codec.Wire, frozen=True, kw_only=True):
-    """One medicine as it was prescribed: what is read from a MedicationRequest and what it refers to.
+    """The order for one medicine, parsed from a MedicationRequest and the resources that it refers to.
 
-    `bundle` are the bytes that the doctor signs, JSON or XML. `amount` is given at one time, and again `repeats` times;
-    None where none is said, or in packs that dispenses do not count in: then the whole is given at once.
+    `bundle` is the JSON or XML that the doctor signs. `amount` is the quantity for each fill, with `repeats`
+    refills. It is None if it is missing or in packs that dispenses do not count, and everything is then dispensed
+    in one fill.
     """
 
     bundle: Resource
@@ -53,53 +56,52 @@ class Prescription(codec.Wire, frozen=True, kw_only=True):
     """The MedicationRequest's id in the bundle."""
     patient: Names
     medicine: Word
-    """As people call it."""
+    """The medicine's display name."""
     products: Names
     amount: Decimal | None
     unit: Word
     repeats: Few = 0
     every_days: Few = 0
-    """From one time to the next, at least."""
+    """The minimum number of days between fills."""
     written: date
     first_day: date | None = None
     last_day: date | None = None
-    """Included. None where the rules of the country say it."""
+    """The last valid day, inclusive. None if the country's rules determine it."""
     may_substitute: bool = True
     category: Word = ""
-    """Which rules hold for it: a word of the country's rules, such as `schedule-2` or `discharge`."""
+    """The kind of prescription under the country's rules, such as `schedule-2` or `discharge`."""
     country: Word = ""
     replaces: Word | None = None
-    """The id of the MedicationRequest whose place it takes."""
+    """The id of the MedicationRequest that this one replaces."""
 
 
 class Limits(codec.Wire, frozen=True, kw_only=True):
-    """What a country's rules make of a prescription: plain, so that whoever fills it needs no rules.
+    """The explicit limits that a country's rules impose on a prescription, so that a pharmacy does not need the rules.
 
-    Times are exact to the millisecond: from `from_ms` on, before `until_ms`. `total` and `portion` are in `unit`.
+    It is valid from `from_ms` up to but excluding `until_ms`. `total` and `portion` are in `unit`.
     """
 
     total: Decimal
     portion: Decimal
-    """At most so much at one time, and again `every_days` later."""
+    """The maximum quantity for each interval of `every_days`."""
     unit: Word
     from_ms: codec.Uint
     until_ms: codec.Uint
     every_days: Few = 0
     fills: Few = 255
-    """How often something is given at all; 1 where parts are not allowed."""
+    """The maximum number of fills. It is 1 if partial fills are not allowed."""
     transfers: Few = 255
     rest_until_ms: codec.Uint | None = None
-    """Once something was given: until when the rest is."""
+    """The deadline for dispensing the remainder after a partial fill."""
     may_substitute: bool = True
     zone: Word = "UTC"
     """The time zone in which days begin and end."""
     rules: Names = ()
-    """What the limits follow from, for people: a law's name and section."""
+    """Citations of the laws that the limits come from, for display."""
 
 
 class Dispense(codec.Wire, frozen=True, kw_only=True):
-    """What a pharmacy gave, as a MedicationDispense says it. `amount` is None where that does not count in the
-    prescription's unit."""
+    """A parsed MedicationDispense. `amount` is None if it is not stated in the prescription's unit."""
 
     id: Word
     patient: Names = ()
@@ -107,15 +109,17 @@ class Dispense(codec.Wire, frozen=True, kw_only=True):
     amount: Decimal | None = None
     unit: Word = ""
     resource: Resource = b""
-    """As it was written, JSON or XML, with what it refers to."""
+    """The original JSON or XML, with the resources that it refers to."""
 
 
-# --- what is sealed -------------------------------------------------------------------------------------------------
+# --- the encrypted data -----------------------------------------------------------------------------------------------
 
 
 class Text(codec.Wire, frozen=True):
-    """A prescription of one slip: `key` is the slip's, `clinic` the institution that issues it. `signature` is the
-    doctor's, over all the rest."""
+    """The signed prescription for the slip with public key `key`, issued by `clinic`.
+
+    The doctor signs all other fields.
+    """
 
     key: codec.Bytes32
     clinic: codec.Bytes16
@@ -128,9 +132,9 @@ class Text(codec.Wire, frozen=True):
 
 
 class Entry(codec.Wire, frozen=True):
-    """What one pharmacy did: gave something, gave it in an emergency (`supply`), or took its last giving back.
+    """One pharmacy's signed entry: a fill, an emergency supply, or the reversal of its last dispensing.
 
-    `dispenses` have no resources here: these stand in the note, under the digest `resources`.
+    The dispenses' FHIR resources are stored in the note, and `resources` is their digest.
     """
 
     act: Literal["fill", "reverse", "supply"]
@@ -144,17 +148,17 @@ class Entry(codec.Wire, frozen=True):
 
 
 class Note(codec.Wire, frozen=True):
-    """All that was given, oldest first, and the resources of each entry; none where these became too long."""
+    """The dispensing record, oldest entry first, with each entry's FHIR resources unless they were dropped for size."""
 
     entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
     resources: Annotated[tuple[tuple[Resource, ...], ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
 
     def given(self) -> Decimal:
-        """The sum, in the prescription's unit."""
+        """Return the net dispensed quantity in the prescription's unit."""
         return sum((-one.amount if one.act == "reverse" else one.amount for one in self.entries), Decimal(0))
 
     def dispenses(self) -> set[str]:
-        """The ids of all MedicationDispenses that were booked, those taken back too."""
+        """Return the ids of all recorded MedicationDispenses, including reversed ones."""
         return {dispense.id for entry in self.entries for dispense in entry.dispenses}
 
 
@@ -172,15 +176,14 @@ def sign_text(
     signed_ms: int,
     who: bytes | None = None,
 ) -> Text:
-    """The text of the slip with this key, signed by a wallet of the doctor's; `who` is the doctor, where the wallet's
-    key was added later."""
+    """Sign a prescription for the slip with this key. `who` is the doctor's id if the wallet's key was added later."""
     identity = who or doctor.identity
     bare = Text(key, clinic, identity, doctor.signing.public, signed_ms, prescription, limits, _UNSIGNED)
     return msgspec.structs.replace(bare, signature=doctor.signing.sign(_digest(_TEXT, chain_id, bare)))
 
 
 def is_signed(text: Text, chain_id: bytes) -> bool:
-    """Whether the signature is good. Whose key it is, the ledger says."""
+    """Return whether the doctor's signature is valid. The caller must check on the ledger who owns the key."""
     return verify(text.doctor_key, _digest(_TEXT, chain_id, text), text.signature)
 
 
@@ -196,7 +199,7 @@ def noted(
     dispenses: Sequence[Dispense],
     time_ms: int,
 ) -> Note:
-    """The note with one entry more, signed by a wallet that speaks for the pharmacy, for the slip with this key."""
+    """Return the dispensing record with a new entry, which the pharmacy's wallet signs for the slip with this key."""
     resources = tuple(one.resource for one in dispenses)
     bare = Entry(
         act=act,
@@ -214,7 +217,7 @@ def noted(
 
 
 def is_noted(entry: Entry, chain_id: bytes, key: bytes) -> bool:
-    """Whether the signature is good, for the slip with this key. Whose key it is, the ledger says."""
+    """Return whether an entry's signature is valid for this slip. The caller must check who owns the signing key."""
     return verify(entry.pharmacy_key, _digest(_ENTRY, chain_id, entry, key), entry.signature)
 
 
@@ -222,17 +225,19 @@ def _digest(tag: Tag, chain_id: bytes, signed: Text | Entry, key: bytes = b"") -
     return tag.digest(codec.encode((chain_id, key, msgspec.structs.replace(signed, signature=_UNSIGNED))))
 
 
-# --- letters --------------------------------------------------------------------------------------------------------
+# --- encryption -------------------------------------------------------------------------------------------------------
 
 
 def seal_text(key: bytes, text: Text) -> bytes:
-    """Under a slip's document key. Raises Refused `prescription.too_long`."""
+    """Encrypt a prescription under a slip's document key. Raises Refused `prescription.too_long`."""
     return _seal(key, text, _TEXT)
 
 
 def seal_note(key: bytes, note: Note) -> bytes:
-    """Under a slip's document key. Where it becomes too long, the oldest resources are left out; what was given, when
-    and by whom stays. Raises Refused `prescription.too_long`."""
+    """Encrypt a dispensing record under a slip's document key. Raises Refused `prescription.too_long`.
+
+    If it is too long, the oldest FHIR resources are dropped. Quantities, times and pharmacies are always kept.
+    """
 
     def sealed(left_out: int) -> bytes | None:
         kept = ((),) * left_out + note.resources[left_out:]
@@ -247,17 +252,17 @@ def seal_note(key: bytes, note: Note) -> bytes:
     fewest = bisect(range(len(note.entries)), False, key=lambda left_out: sealed(left_out) is not None)
     shorter = sealed(fewest)
     if shorter is None:
-        raise TOO_LONG(f"{len(note.entries)} fillings")
+        raise TOO_LONG(f"{len(note.entries)} fills")
     return shorter
 
 
 def open_text(key: bytes, sealed: bytes) -> Text:
-    """What `seal_text` sealed. Raises Refused `prescription.text_differs`, `codec.newer_version`."""
+    """Decrypt the output of `seal_text`. Raises Refused `prescription.text_differs`, `codec.newer_version`."""
     return _open(key, sealed, Text, _TEXT)
 
 
 def open_note(key: bytes, sealed: bytes) -> Note:
-    """What `seal_note` sealed. Raises Refused `prescription.text_differs`, `codec.newer_version`."""
+    """Decrypt the output of `seal_note`. Raises Refused `prescription.text_differs`, `codec.newer_version`."""
     return _open(key, sealed, Note, _ENTRY)
 
 

@@ -1,9 +1,8 @@
-"""What the chain is told of a prescription's limits: enough to hold everybody to the whole, too little to say what it
-is.
+"""Coarsen a prescription's limits for the chain, so that they enforce the total without identifying the medicine.
 
-Whoever reads the chain knows some medicines and how they are prescribed. So an exact period would name a controlled
-one, an exact interval the pack, and a single transfer the law. The exact limits stand in the sealed text, and the
-programs of those who open it keep them; here they are rounded, so that the chain refuses nothing that they allow.
+An exact validity period could reveal a controlled drug, an exact interval the pack size, and a transfer limit the
+applicable law. The exact limits stay in the encrypted text, and clients enforce them. The on-chain limits are
+rounded so that the ledger never rejects what the exact limits allow.
 """
 
 from __future__ import annotations
@@ -17,14 +16,13 @@ from consilium.applications.prescription.model.slip import Slip
 from consilium.contracts.api import DAY_MS
 
 PERIODS_DAYS: Final = (370, 732)
-"""How long a slip can last on the chain: a year, with the days that zones and leap years add, or two."""
+"""The possible on-chain validity periods: one year with a margin for time zones and leap years, or two years."""
 INTERVAL_DAYS: Final = 20
-"""So long one waits at least for the next portion of what is given every three weeks or more seldom. What is given more
-often has no interval there."""
+"""The on-chain interval for prescriptions that are filled every three weeks or less often. Others have none."""
 
 
 def issue(slip: Slip, limits: Limits, text: bytes, time_ms: int) -> contract.Issue:
-    """What puts a slip on the chain at that block time; `text` is the digest of its sealed text."""
+    """Build the `prescription.issue` body for a slip at a block time. `text` is the digest of its encrypted text."""
     today_ms = time_ms - time_ms % DAY_MS
     days = -(-(limits.until_ms - today_ms) // DAY_MS)
     return contract.Issue(
@@ -41,5 +39,5 @@ def issue(slip: Slip, limits: Limits, text: bytes, time_ms: int) -> contract.Iss
 
 
 def transfers(slip: contract.Slip) -> int:
-    """How often the slip went from one pharmacy to another."""
+    """Return how many times the slip has been transferred between pharmacies."""
     return contract.TRANSFERS_MAX - slip.transfers

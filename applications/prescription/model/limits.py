@@ -1,7 +1,8 @@
-"""From a prescription and the rules of its country to plain limits, so that whoever fills it needs no rules.
+"""Derive a prescription's explicit limits from its country's rules, so that a pharmacy does not need the rules.
 
-The doctor's client asks here before anything is signed, and refuses what no pharmacy might fill. Where doctor and law
-both name a day, the earlier one counts. A day lasts until midnight where the prescription was written.
+The prescriber's client calls this before signing, and rejects a prescription that no pharmacy could dispense. If
+both the prescriber and the law set an expiry, the earlier one applies. Days end at midnight in the prescriber's
+country.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from consilium.applications.prescription.rules.adopted import rules_of as rules_
 from consilium.applications.prescription.rules.form import Kind, Period, Rules
 
 LIFETIME_DAYS: Final = 730
-"""The ledger keeps no prescription for longer."""
+"""The longest validity that the ledger supports."""
 
 
 def limits_of(prescription: Prescription, rules: Rules, *, now_ms: int | None = None) -> Limits:
-    """What holds for a prescription. `now_ms` is when it is issued: what is over by then is refused.
+    """Return a prescription's limits. If `now_ms` is given, reject a prescription that has expired by then.
 
     Raises Refused `prescription.against_the_rules`, `prescription.bad_limits`, `prescription.bad_product_number`,
     `prescription.no_refills`, `prescription.past_its_end`, `prescription.too_many_refills`.
@@ -45,7 +46,7 @@ def limits_of(prescription: Prescription, rules: Rules, *, now_ms: int | None = 
     if now_ms is not None and now_ms >= until_ms:
         raise contract.PAST_ITS_END(f"its last day was {last}")
     amount = prescription.amount
-    # Without an amount the whole is given at once: one of one.
+    # Without a quantity, treat the prescription as a single unit.
     portion = Decimal(1) if amount is None else amount
     times = 1 + prescription.repeats
     return Limits(
@@ -71,7 +72,7 @@ def _require_products(prescription: Prescription, rules: Rules) -> None:
         system, _, number = product.rpartition("|")
         for known in rules.product_numbers:
             if system == known.system and not (len(number) == known.digits and number.isdecimal()):
-                raise BAD_PRODUCT_NUMBER(f"{known.name} {number}: it has {known.digits} digits")
+                raise BAD_PRODUCT_NUMBER(f"{known.name} {number}: it must have {known.digits} digits")
 
 
 def _require_refills(prescription: Prescription, kind: Kind) -> None:
@@ -84,7 +85,7 @@ def _require_refills(prescription: Prescription, kind: Kind) -> None:
 
 
 def _last_day(prescription: Prescription, kind: Kind, first: date) -> date:
-    """The doctor's, or what the law says where that is earlier or the doctor says none."""
+    """Return the prescriber's expiry date, or the legal one if that is earlier or the prescriber gave none."""
     if prescription.last_day is not None and prescription.last_day < first:
         raise contract.BAD_LIMITS(f"it ends on {prescription.last_day}, before it begins on {first}")
     if prescription.last_day is not None and prescription.last_day < prescription.written:
@@ -97,12 +98,12 @@ def _last_day(prescription: Prescription, kind: Kind, first: date) -> date:
         last = min(last, _end_of(kind.at_most, begin))
     last = min(last, prescription.written + timedelta(days=LIFETIME_DAYS))
     if last < first:
-        raise contract.BAD_LIMITS(f"it begins on {first}, and ends on {last} by law: {kind.title}")
+        raise contract.BAD_LIMITS(f"it begins on {first}, but by law it expires on {last}: {kind.title}")
     return last
 
 
 def _end_of(period: Period, begin: date) -> date:
-    """The last day of a period: the same day of a later month, or the last one of a shorter month."""
+    """Return the last day of a period. Adding months clamps to the end of a shorter month."""
     months = begin.month - 1 + period.months
     year, month = begin.year + months // 12, months % 12 + 1
     day = min(begin.day, calendar.monthrange(year, month)[1])
@@ -114,7 +115,7 @@ def _begins_ms(day: date, zone: tzinfo) -> int:
 
 
 def _by(kind: Kind) -> str:
-    """What a refusal names: of several sources the first says what is forbidden."""
+    """Return the kind's title and its first source, which is the one that states the prohibition, for an error."""
     return f"{kind.title} ({kind.sources[0].rule})" if kind.sources else kind.title
 
 

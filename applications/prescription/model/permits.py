@@ -1,6 +1,7 @@
-"""A permit: the patient's word that one pharmacy may claim a slip, as a file that a wallet sends.
+"""Permits: files in which a patient authorises one pharmacy to claim a prescription.
 
-That pharmacy is given the view of the slip with it, so it can read it once it has claimed it, and cannot pass it on.
+A permit includes only the slip's read-only view. The pharmacy can read the prescription after claiming it, but
+cannot authorise another pharmacy.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ PERMIT_BYTES_MAX: Final = 2 * carried.FILE_BYTES_MAX
 
 @dataclass(frozen=True, slots=True)
 class Permit:
-    """See the module."""
+    """A slip's read-only view and a signed claim operation for one pharmacy."""
 
     view: View
     claim: carried.Carried[contract.Claim]
@@ -36,13 +37,15 @@ class _File(msgspec.Struct, frozen=True):
 
 
 def write(permit: Permit) -> bytes:
-    """The file: JSON on one line."""
+    """Encode a permit file as one line of JSON."""
     return encode_json(_File(FORMAT, permit.view.code, carried.write(permit.claim)))
 
 
 def read(raw: bytes) -> Permit:
-    """A permit from its file. Raises Refused `prescription.bad_permit`, `prescription.bad_code`, `carried.*`,
-    `codec.newer_version`."""
+    """Parse a permit file.
+
+    Raises Refused `prescription.bad_permit`, `prescription.bad_code`, `carried.*`, `codec.newer_version`.
+    """
     if len(raw) > PERMIT_BYTES_MAX:
         raise BAD_PERMIT(f"it has {len(raw)} bytes; the limit is {PERMIT_BYTES_MAX}")
     refuse_newer(raw, "the permit", FORMAT)

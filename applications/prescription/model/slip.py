@@ -1,10 +1,10 @@
-"""A slip: sixteen random bytes, from which everything follows that speaks for a prescription, finds it and opens it.
+"""Prescription tokens (slips): 16-byte secrets from which all of a prescription's keys and names are derived.
 
-    secret ── signing key                           the patient's word, for this one prescription
-       └───── view ──┬── names: where it stands     whoever has the view alone can look, and not speak
-                     └── document key: what it says
+    secret ── signing key                 authorises operations for the patient
+       └───── view ──┬── names            locate the slip on the ledger
+                     └── document key     decrypts the prescription
 
-People have it as a code of 28 letters (`formats/secret_codes.py`).
+The view alone gives read-only access. Both are written as 28-character codes (`formats/secret_codes.py`).
 """
 
 from __future__ import annotations
@@ -34,11 +34,10 @@ _DOCUMENT: Final = Tag("consilium/prescription/document/1")
 
 
 class View:
-    """Who has it finds the slip and opens what is sealed, and cannot speak for the patient: the institution that issued
-    it, a pharmacy that it was sent to.
+    """A read-only slip, as held by the issuer or a pharmacy. It locates and decrypts a prescription but cannot sign.
 
-    `seen` is the number of the name under which the slip stood last: looking begins there. `opened` are sealed texts by
-    their digests: they need not be fetched again (`remember`). `key` is the slip's own, once that is known.
+    `seen` is the number of the last known name, where look-ups start. `opened` caches decrypted texts by digest.
+    `key` is the slip's public key, once it is known.
     """
 
     _KIND = secret_codes.SLIP_VIEW
@@ -53,40 +52,42 @@ class View:
         self.key: bytes | None = None
         self._names: Final = self._shown()
         self.document_key: Final[bytes] = _DOCUMENT.digest(self._names)
-        """Under which text and notes are encrypted (32 bytes)."""
+        """The 32-byte key that encrypts the prescription and its dispensing records."""
 
     def _shown(self) -> bytes:
         return self.secret
 
     def remember(self, digest: bytes, opened: Any) -> None:
-        """Keep what a sealed text said."""
+        """Cache a decrypted text under its digest."""
         if len(self.opened) >= OPENED_MAX:
             self.opened.clear()
         self.opened[digest] = opened
 
     @property
     def view(self) -> View:
-        """For who may look and not speak."""
+        """The read-only view of this slip."""
         view = View(self._names, self.seen, self.opened)
         view.key = self.key
         return view
 
     def name(self, number: int) -> bytes:
-        """The slip's name for its operation of that number, from 0 (16 bytes)."""
+        """Return the slip's 16-byte name for its operation with this zero-based number."""
         return _NAME.digest(self._names, number.to_bytes(8, "big"))[:SECRET_BYTES]
 
     def place(self, number: int) -> bytes:
-        """Where it stands before that operation (16 bytes)."""
+        """Return the 16-byte state key of the slip before the operation with this number."""
         return contract.place_of(self.name(number))
 
     @property
     def code(self) -> str:
-        """As people read and type it."""
+        """The secret as a code that a person can read and type."""
         return secret_codes.write(self._KIND, self.secret)
 
     def link(self, page: str = "") -> str:
-        """For a QR code. `page` is the address of a portal; the code stands behind a `#`, which browsers keep to
-        themselves."""
+        """Return a link for a QR code.
+
+        With a portal `page`, the code is in the fragment, which browsers do not send.
+        """
         return f"{page}#{self.code}" if page else LINK + self.code
 
     def __eq__(self, other: object) -> bool:
@@ -100,7 +101,7 @@ class View:
 
 
 class Slip(View):
-    """All of it: speaks for the patient, too."""
+    """A full slip, which can also sign operations for the patient."""
 
     _KIND = secret_codes.SLIP
 
@@ -114,21 +115,20 @@ class Slip(View):
 
 
 def new() -> Slip:
-    """A slip that nobody has."""
+    """Generate a random slip."""
     return Slip(random(SECRET_BYTES))
 
 
 def read(text: str) -> Slip | View:
-    """The slip of a code that somebody typed, or of the link that a picture says. Raises Refused
-    `prescription.bad_code`."""
+    """Parse a slip or a view from a typed code or a scanned link. Raises Refused `prescription.bad_code`."""
     kind, secret = secret_codes.read(text, BAD_CODE)
     if kind not in (secret_codes.SLIP, secret_codes.SLIP_VIEW):
-        raise BAD_CODE("it is the code of something else")
+        raise BAD_CODE("the code is not for a prescription")
     return Slip(secret) if kind == secret_codes.SLIP else View(secret)
 
 
 def require_whole(found: View) -> Slip:
-    """The same slip, which speaks for the patient. Raises Refused `prescription.look_only`."""
+    """Return the slip if it can sign. Raises Refused `prescription.look_only` for a read-only view."""
     if not isinstance(found, Slip):
         raise LOOK_ONLY()
     return found

@@ -1,8 +1,8 @@
-"""Finding a slip, and reading what its sealed texts say.
+"""Locate a slip on the ledger and decrypt its private data.
 
-A slip has another name for each operation, and these follow from its secret. Who moves it may put it elsewhere all the
-same, but each move is told to whoever knows the place that was left. So a slip is looked for where it was seen last,
-and followed from there.
+A slip moves to a new state key with each operation. The keys are derived from its secret, but a sender can choose
+another. Every move emits an event that is indexed by the old key, so a look-up starts at the last known key and
+follows these events.
 """
 
 from __future__ import annotations
@@ -39,36 +39,39 @@ MOVE_VISIBLE_TIMEOUT_S: Final = 15.0
 MOVES_MAX: Final = 10_000
 
 _MOVING: Final = ("letters.not_here", "letters.not_yours")
-"""What a node says where it, or the peer that has the text, knows of a move that state shows only a moment later."""
+"""The errors that a node returns if it or its peer has seen a move that certified state does not show yet."""
 _PEOPLE: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix, contract.ACCREDITED.prefix)
 _SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A slip as it was seen, and what its sealed texts say; None where this reader is not given them.
+    """A slip's ledger state with its decrypted text and note, which are None if the caller may not read them.
 
-    `place` is where it stands, `number` that of its newest name that was used."""
+    `place` is its current state key, and `number` is the number of its latest name.
+    """
 
     slip: View
     number: int
     place: bytes
     state: contract.Slip
     known: CertifiedState = field(repr=False, compare=False)
-    """What was read of the ledger so far."""
+    """The ledger state that has been fetched so far."""
     text: Text | None = None
     note: Note | None = None
 
     def names(self, ahead: int = 0) -> tuple[bytes, bytes]:
-        """The name that the next operation shows, and the place where the slip stands after it. `ahead` are operations
-        of the same transaction before it."""
+        """Return the name for the next operation and the state key after it.
+
+        `ahead` is the number of earlier operations on the slip in the same transaction.
+        """
         number = self.number + ahead
         is_named = ahead or self.place == self.slip.place(number)
         return self.slip.name(number) if is_named else self.place, self.slip.place(number + 1)
 
     @property
     def noted(self) -> Fraction | None:
-        """How much was given by the note, exactly; None where the ledger counts something else, or nobody may know."""
+        """The exact dispensed quantity from the note, or None if the note is unreadable or disagrees with the ledger."""
         if self.text is None:
             return None
         note = self.note or Note()
@@ -78,8 +81,7 @@ class Found:
 
     @property
     def given(self) -> Fraction | None:
-        """How much was given, in the prescription's unit, what was given beyond the whole too: by the note where that
-        is right, else as the ledger counts."""
+        """The dispensed quantity, including any excess: from the note if it is consistent, otherwise from the ledger."""
         if self.text is None:
             return None
         noted = self.noted
@@ -87,12 +89,12 @@ class Found:
 
     @property
     def parts(self) -> int:
-        """What was given, as the ledger counts it."""
+        """The dispensed quantity in ledger parts."""
         return contract.WHOLE - self.state.left + self.state.over
 
     @property
     def left(self) -> Fraction | None:
-        """How much can still be given, in the prescription's unit."""
+        """The remaining quantity in the prescription's unit."""
         given = self.given
         return (
             None
@@ -102,7 +104,7 @@ class Found:
 
 
 def known(session: Session, read: Mapping[bytes, bytes | None]) -> CertifiedState:
-    """The ledger as this session reads it. Who may do what is not asked for each time."""
+    """Return certified state that is preloaded with `read` and that caches identities, keys and accreditations."""
     source = _SOURCES.get(session)
     if source is None:
         source = _SOURCES[session] = Remembering(session.rpc, _PEOPLE)
@@ -110,13 +112,15 @@ def known(session: Session, read: Mapping[bytes, bytes | None]) -> CertifiedStat
 
 
 def free(slip: View, number: int) -> list[Change]:
-    """That nothing stands where the slip goes next. It need not be asked: should somebody have put another slip there,
-    the ledger finds a place beside it, and whoever looks again finds that."""
+    """Return state entries that assume the slip's next two keys are free.
+
+    They need not be fetched: if one is taken, the ledger picks another key and the next look-up finds it.
+    """
     return [(contract.SLIPS.key(slip.place(number + ahead)), None) for ahead in (1, 2)]
 
 
 async def look(session: Session, slip: View) -> Found:
-    """Where a slip stands, as the ledger has it. Raises Refused `prescription.unknown`."""
+    """Find a slip's current state on the ledger. Raises Refused `prescription.unknown`."""
     found = await _at(session, slip, slip.place(slip.seen), slip.seen)
     for start in dict.fromkeys((slip.seen, 0)):
         found = found or await _followed(session, slip, start)
@@ -128,12 +132,15 @@ async def look(session: Session, slip: View) -> Found:
 
 
 async def show(session: Session, slip: View | Found, *, others: Sequence[RpcClient] = ()) -> Found:
-    """Where a slip stands, what it says and what was given, as far as this reader is told.
+    """Return a slip's state, and its prescription and dispensing record if the caller may read them.
 
-    `others` are nodes beside the session's own: they may have the sealed texts where that has not.
+    Args:
+        others: Further nodes to fetch the private data from if the session's node lacks it.
 
-    Raises Refused `prescription.unknown`, and RefusedByReader where no doctor signed it who might:
-    `prescription.not_signed`, `prescription.not_accredited`, `prescription.text_differs`.
+    Raises:
+        Refused: `prescription.unknown`.
+        RefusedByReader: `prescription.not_signed`, `prescription.not_accredited` or
+            `prescription.text_differs` if no authorised doctor signed it.
     """
     found = await look(session, slip) if isinstance(slip, View) else slip
     state = found.state
@@ -155,7 +162,10 @@ async def show(session: Session, slip: View | Found, *, others: Sequence[RpcClie
 
 
 async def read_note(session: Session, found: Found, kind: LetterKind, others: Sequence[RpcClient]) -> Note:
-    """What was given, or is reported. Raises RefusedByReader `prescription.text_differs`, and Refused `letters.*`."""
+    """Fetch and verify the dispensing record or the pending report.
+
+    Raises RefusedByReader `prescription.text_differs`, and Refused `letters.*`.
+    """
     known: Note | None = found.slip.opened.get(kind.named_by(found.state, 0) or b"")
     if known is not None:
         return known
@@ -169,8 +179,7 @@ async def read_note(session: Session, found: Found, kind: LetterKind, others: Se
 
 
 async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequence[RpcClient]) -> bytes:
-    """A sealed text that the slip names; who has the slip itself asks by its own key. Where somebody has moved the slip
-    since it was found, it is asked for at the new place."""
+    """Fetch a slip's encrypted text, authenticating with the slip's key if available. Retry if the slip has moved."""
     key = found.slip.signing if isinstance(found.slip, Slip) else None
     digest = kind.named_by(found.state, 0)
     place = found.place
@@ -191,7 +200,7 @@ async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequ
 
 
 async def _at(session: Session, slip: View, place: bytes, number: int) -> Found | None:
-    """The slip, if it stands there: who knows its names can put another in its way."""
+    """Return the slip at this state key, checking its public key because another slip could have been put there."""
     state = await session.state(contract.SLIPS, place)
     if state is None or slip.key not in (None, state.key):
         return None
@@ -200,7 +209,7 @@ async def _at(session: Session, slip: View, place: bytes, number: int) -> Found 
 
 
 async def _followed(session: Session, slip: View, number: int) -> Found | None:
-    """By the events of its moves, from its place of that number on."""
+    """Find the slip by following its move events from the state key with this number."""
     place, after = slip.place(number), BEFORE_ALL
     for _ in range(MOVES_MAX):
         moves = await session.rpc.events(after, 1, [contract.CHANGED.name], place)
@@ -216,7 +225,7 @@ async def _followed(session: Session, slip: View, number: int) -> Found | None:
 
 
 async def _ahead(session: Session, slip: View) -> Found | None:
-    """By its next names: a node that began with a snapshot does not have all events."""
+    """Find the slip by probing its next names, because a node that started from a snapshot lacks older events."""
     numbers = range(slip.seen + 1, slip.seen + 1 + NAMES_AHEAD_MAX)
     found = await in_parts(numbers, lambda number: _at(session, slip, slip.place(number), number))
     return next(filter(None, found), None)

@@ -1,7 +1,7 @@
-"""Sending operations on a slip: each gives it another name, and may name a sealed text, which nodes are given after it.
+"""Submit operations on a slip, and then deliver their private data to the nodes. Each operation renames the slip.
 
-What the ledger would refuse is found before anything is sent: a refused transaction stands in the chain for good, with
-the slip's name in it.
+Every submission starts with a dry run, because a rejected transaction stays on the chain permanently and reveals
+the slip's name.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ NOTHING: Final[Sealed] = {}
 
 
 async def act(session: Session, found: Found, name: str, body: codec.Wire) -> Found:
-    """One operation that names no sealed text. Returns the slip after it."""
+    """Dry-run and submit one operation that has no private data. Return the updated slip."""
     operations = [registry.operation(name, body)]
     await rehearsed(session, found.known, operations, await session.tip_ms())
     return await settled(session, found, operations)
@@ -84,7 +84,7 @@ async def act(session: Session, found: Found, name: str, body: codec.Wire) -> Fo
 async def rehearsed(
     session: Session, known: CertifiedState, operations: Sequence[Operation], time_ms: int
 ) -> None:
-    """That the ledger takes the operations at that block time, as far as is known. Raises RefusedByLedger."""
+    """Dry-run the operations against the known state at a block time. Raises RefusedByLedger."""
     await rehearse(session, _RULES, operations, known, time_ms)
 
 
@@ -96,7 +96,7 @@ async def settled(
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> Found:
-    """Send operations that each give the slip another name, and return it after them."""
+    """Submit operations that each rename the slip, and return the updated slip."""
     number = found.number + len(operations)
     after = await submitted(session, found.slip, operations, found.known, number, sealed, others, keep)
     return replace(after, text=found.text, note=found.note)
@@ -105,10 +105,10 @@ async def settled(
 async def _decided(
     session: Session, slip: View, operations: Sequence[Operation], known: CertifiedState, done: Committed
 ) -> Found:
-    """The slip after what the ledger took: what it did follows from its rules."""
+    """Compute the slip's state after a committed transaction by running the contract locally."""
     try:
         changes = await rehearse(session, _RULES, operations, known, done.time_ms)
-    except RefusedByLedger:  # it knew better
+    except RefusedByLedger:  # the local state was stale
         return await look(session, slip)
     known, place = known.after(changes), slip.place(slip.seen)
     state = await known.judge(lambda reader: contract.SLIPS.get(reader, place))
@@ -170,7 +170,7 @@ async def _deliver(session: Session, slip: View, sealed: Sealed, others: Sequenc
 
 
 def signed_for(session: Session, slip: View, name: str, bare: _W, time_ms: int) -> _W:
-    """The body with the word of the slip's key, for this session alone. Raises Refused `prescription.look_only`."""
+    """Sign an operation body with the slip's key, for this session only. Raises Refused `prescription.look_only`."""
     signed = carried.sign(
         slips.require_whole(slip).signing,
         session.chain_id,

@@ -1,4 +1,4 @@
-"""The rules of countries for prescriptions, as data that a person can read, and a network's institutions vote on.
+"""Countries' prescribing rules, as readable data files that a network's members can adopt by vote.
 
-`form.py` says what such a file may say. Those here come with the program: they hold where a network has adopted none.
+`form.py` defines the format. The files here are built in, and apply unless the network has adopted others.
 """

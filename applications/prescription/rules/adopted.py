@@ -1,4 +1,4 @@
-"""Which rules hold in a network: the file that its institutions adopted, or else the one that comes with a program."""
+"""Select a network's prescribing rules: the file that its members adopted, or else the built-in one."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NONE: Final = frozenset({"documents.not_adopted", "documents.unknown", "document
 
 @dataclass(frozen=True, slots=True)
 class InForce:
-    """Rules, and where they are from, for people. `document` is the digest of the adopted file."""
+    """A set of rules with a description of their origin. `document` is the digest of the adopted file."""
 
     rules: Rules
     source: str
@@ -25,18 +25,17 @@ class InForce:
 
 
 def rules_of(country: str) -> Rules:
-    """The rules that come with the program for a country (`DE`); the plain ones where it has none."""
+    """Return the built-in rules for a country code such as `DE`, or the general rules if there are none."""
     name = country.strip().upper()
     known = form.shipped()
     return known.get(ALIASES.get(name, name), known[form.PLAIN])
 
 
 async def rules_in_force(rpc: RpcClient, country: str) -> InForce:
-    """The rules for a country in the network of this node. They are adopted under `prescription.` and the country, such
-    as `prescription.de`; the bytes are checked against the digest.
+    """Return the network's rules for a country, adopted under a name such as `prescription.de` and verified by digest.
 
-    Raises Refused `prescription.bad_rules` where the adopted file is none that this program can read: rules that hold
-    are never left out in silence.
+    Raises Refused `prescription.bad_rules` if the adopted file cannot be read, because adopted rules must never be
+    silently ignored.
     """
     shipped = rules_of(country)
     wanted = country.strip().upper()
@@ -47,7 +46,7 @@ async def rules_in_force(rpc: RpcClient, country: str) -> InForce:
     except Refused as refusal:
         if refusal.code not in NONE:
             raise
-        return InForce(shipped, f"{shipped.title}: as this program has it, for the network adopted no {name}")
+        return InForce(shipped, f"{shipped.title}: built in, because the network has not adopted {name}")
     rules = form.read(content)
     if rules.country != wanted:
         raise BAD_RULES(f"{name} has the rules of {rules.country}")

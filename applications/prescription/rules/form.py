@@ -1,8 +1,8 @@
-"""What a file of rules says: which kinds of prescription a country knows, and what holds for each.
+"""The format of a prescribing rules file: a country's kinds of prescription and the limits for each.
 
-A prescription is of the first kind all of whose `found_by` it has; the last kind has none, and takes the rest. A mark
-is `system|code` of a coding in the prescription or in what it refers to; `code` alone, whatever the system; or the
-address of an extension that says true.
+A prescription belongs to the first kind whose `found_by` conditions it all meets. The last kind has no conditions
+and is the default. A marker is the `system|code` of a coding in the prescription or its referenced resources, a
+bare `code` in any system, or the URL of an extension whose value is true.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ import msgspec
 from consilium.applications.prescription.errors import BAD_RULES
 
 FORM: Final = 1
-"""The newest form of such a file that this program reads."""
+"""The latest rules format version that this release can read."""
 RULES_BYTES_MAX: Final = 256 * 1024
 PLAIN: Final = "any"
-"""What holds where a country has no rules here."""
+"""The name of the general rules, which apply if a country has none."""
 
 Text = Annotated[str, msgspec.Meta(max_length=1_000)]
 Word = Annotated[str, msgspec.Meta(max_length=200)]
@@ -29,7 +29,7 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=255)]
 
 
 class Source(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Where a rule stands: its law and section, what that says in short, and where it can be read."""
+    """A rule's legal source: the law and section, a summary, and where to read it."""
 
     rule: Word
     says: Text
@@ -37,8 +37,10 @@ class Source(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """So long after the day of writing, that day not counted, unless the law begins with it. The last day belongs to
-    it."""
+    """A length of time from the date of prescription.
+
+    It includes the last day, and the first only if the law says so.
+    """
 
     months: Count = 0
     days: Annotated[int, msgspec.Meta(ge=0, le=732)] = 0
@@ -51,32 +53,33 @@ class Kind(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     name: Annotated[str, msgspec.Meta(pattern="^[a-z0-9-]{1,40}$")]
     title: Text
     valid: Period
-    """How long it can be claimed and filled, where the doctor says nothing."""
+    """The default validity if the prescriber gives no expiry."""
     at_most: Period | None = None
-    """The longest that a doctor may say. None: as long as the ledger keeps a prescription."""
+    """The maximum validity that a prescriber may set. None means the ledger's maximum."""
     counts_from_first_day: bool = False
-    """Whether these two count from the first day that the doctor names, where that is later than the day of writing."""
+    """Whether `valid` and `at_most` count from the prescriber's start date if that is after the date of prescription.
+    """
     rest: Period | None = None
-    """Once a part was given: until when the rest is."""
+    """The deadline for dispensing the remainder after a partial fill."""
     refills: Count | None = None
-    """How many a doctor may order. None: as many as the doctor says."""
+    """The maximum number of refills, or None for no limit."""
     transfers: Count | None = None
-    """How often it moves from one pharmacy to another that holds it. None: as often as they like."""
+    """The maximum number of transfers between pharmacies, or None for no limit."""
     in_portions: bool = True
-    """Whether it may be given in several portions."""
+    """Whether partial fills are allowed."""
     may_substitute: bool = True
-    """Whether another maker's product may be given, unless the doctor forbids it."""
+    """Whether generic substitution is allowed unless the prescriber forbids it."""
     forbidden: Text = ""
-    """Why nobody may prescribe so at all."""
+    """If set, the reason why this kind of prescription is not allowed at all."""
     to_know: Text = ""
-    """What pharmacist or patient should know of it beside: until when an insurer pays."""
+    """A note for the pharmacist or patient, such as the deadline for reimbursement."""
     found_by: tuple[tuple[Word, ...], ...] = ()
-    """One mark of each list must be there."""
+    """Lists of markers. A prescription must have at least one marker from each list."""
     sources: tuple[Source, ...] = ()
 
 
 class ProductNumber(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A system of product numbers, and how many digits these have."""
+    """A system of product numbers and their required number of digits."""
 
     system: Word
     name: Word
@@ -84,7 +87,7 @@ class ProductNumber(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The rules of a country. `zone` is where its days begin and end."""
+    """A country's prescribing rules. `zone` is the time zone in which its days begin and end."""
 
     form: Annotated[int, msgspec.Meta(ge=1)]
     country: Annotated[str, msgspec.Meta(pattern="^(any|[A-Z]{2})$")]
@@ -93,42 +96,45 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     kinds: Annotated[tuple[Kind, ...], msgspec.Meta(min_length=1, max_length=64)]
     product_numbers: tuple[ProductNumber, ...] = ()
     profiles: tuple[Word, ...] = ()
-    """How the profiles of its national documents begin: by these a document shows its country."""
+    """The URL prefixes of the country's FHIR profiles, by which a document's country is recognised."""
     by_substance: bool = False
-    """Whether doctors mostly prescribe a substance, under a number of its own. Any maker's product is then what was
-    prescribed, under another number: a program cannot tell it from a substitution."""
+    """Whether doctors usually prescribe by active ingredient, under a generic code.
+
+    Every manufacturer's product then has a different code from the prescription, so substitution cannot be
+    detected.
+    """
 
     def kind_of(self, marks: Set[str]) -> Kind:
-        """The kind of a prescription with these marks."""
+        """Return the kind of a prescription that has these markers."""
         known = {*marks, *(mark.rpartition("|")[2] for mark in marks)}
         return next(kind for kind in self.kinds if all(known.intersection(one) for one in kind.found_by))
 
     def kind(self, name: str) -> Kind:
-        """A kind by its name; the last one, which takes the rest, for a name that the rules do not know."""
+        """Return the kind with this name, or the default kind if the name is unknown."""
         return next((kind for kind in self.kinds if kind.name == name), self.kinds[-1])
 
 
 def read(raw: bytes) -> Rules:
-    """Raises Refused `prescription.bad_rules`, with the place in the file."""
+    """Parse a rules file. Raises Refused `prescription.bad_rules`, naming the invalid position."""
     if len(raw) > RULES_BYTES_MAX:
         raise BAD_RULES(f"{len(raw)} bytes; the limit is {RULES_BYTES_MAX}")
     try:
         if msgspec.json.decode(raw, type=_Form).form > FORM:
-            raise BAD_RULES(f"it has a newer form than {FORM}: update the program")
+            raise BAD_RULES(f"it has a newer form than {FORM}: upgrade to a newer release")
         rules = msgspec.json.decode(raw, type=Rules)
         ZoneInfo(rules.zone)
     except (msgspec.MsgspecError, ZoneInfoNotFoundError, ValueError) as error:
         raise BAD_RULES(str(error)[:400]) from None
     if rules.kinds[-1].found_by or any(not kind.found_by for kind in rules.kinds[:-1]):
         raise BAD_RULES(
-            "kinds: the last one takes what the others leave, and has no found_by; all others have one"
+            "kinds: the last kind is the default and must have no found_by; all others must have one"
         )
     return rules
 
 
 @cache
 def shipped() -> dict[str, Rules]:
-    """The rules that come with the program, by country."""
+    """Return the built-in rules by country."""
     folder = files(__package__)
     found = [read(one.read_bytes()) for one in folder.iterdir() if one.name.endswith(".json")]
     return {rules.country: rules for rules in sorted(found, key=lambda one: one.country)}

@@ -1,4 +1,4 @@
-"""What a pharmacy gives: an amount that was typed, or what its system wrote."""
+"""Dispense from a typed quantity or from a MedicationDispense that the pharmacy's system wrote."""
 
 from __future__ import annotations
 
@@ -27,19 +27,23 @@ _TIME: Final = re.compile(r"\d{4}-\d{2}-\d{2}[T ]\d", re.ASCII)
 
 
 def past(text: str) -> int:
-    """A moment that is over, as milliseconds since 1970. Raises Refused `cli.bad_value`."""
+    """Parse a past date and time into milliseconds since 1970. Raises Refused `cli.bad_value`."""
     if _TIME.match(text) is None:
         raise Refused(
-            "cli.bad_value", f"{text[:80]!r}: give the day, the time and its zone: 2026-12-24T09:30+01:00"
+            "cli.bad_value",
+            f"{text[:80]!r}: give the date, time and time zone, such as 2026-12-24T09:30+01:00",
         )
     time_ms = moment(text, 0)
     if time_ms > wall_ms():
-        raise Refused("cli.bad_value", f"{text[:80]!r} has not come yet: give the time when it was given")
+        raise Refused("cli.bad_value", f"{text[:80]!r} is in the future: give the time of the supply")
     return time_ms
 
 
 class Given(NamedTuple):
-    """With neither, it is what was reported, else all that can be given now. `notes` are of the packs that it is."""
+    """What to dispense: a quantity, a MedicationDispense file, and the receipts (`notes`) of any packs.
+
+    Without any of these, it is the reported quantity or else all that is available now.
+    """
 
     amount: typed_orders.Amount | None
     dispense_file: Path | None
@@ -54,11 +58,12 @@ class Given(NamedTuple):
         *,
         at_ms: int | None = None,
     ) -> Found:
-        """Give it by a function of the client: `fill`, `report`, `supply`. It is handed over now, or was at a time."""
+        """Record the dispensing through `client.fill`, `report` or `supply`, as handed over now or at `at_ms`."""
         is_unsaid = self.amount is None and self.dispense_file is None and not self.notes
         if is_unsaid and act is client.fill and found.state.reported is not None:
             return await act(here.session, found, keep=keep)
-        with suppress(Refused):  # the act says it too, unless the ledger has a better reason
+        # the operation raises the same error, unless the ledger has a more specific one
+        with suppress(Refused):
             found = await client.show(here.session, found)
         handed_over = datetime.fromtimestamp((at_ms or await here.session.tip_ms()) / 1000, UTC)
         prescription = None if found.text is None else found.text.prescription
@@ -72,7 +77,10 @@ class Given(NamedTuple):
     async def from_packs(
         self, here: Counter, chosen: Node, codes: Sequence[str], found: Found, keep: Keep
     ) -> Found:
-        """Fill it with these packs: both as one transaction, or nothing. The patient finds the packs in the slip."""
+        """Fill the prescription and sell these packs atomically.
+
+        The dispensing record gives the patient their receipts.
+        """
         packs: Packs = plugins.offered("packs")
         async with packs(here.session, chosen, codes) as sale:
             given = self._replace(notes=tuple(map(str, sale.notes)))

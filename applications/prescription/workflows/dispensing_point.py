@@ -1,7 +1,7 @@
-"""A counter: where somebody acts on slips, with what the commands need around each act.
+"""The context in which commands and portal actions operate on slips: local storage, retries and error reporting.
 
-An act that was signed and never answered is brought to its end first, and the new one left: who types a filling again
-because the line was dead gives it once.
+If an earlier operation on a slip is unconfirmed, it is resumed and the new one is skipped. A fill that is repeated
+after a connection failure is therefore recorded only once.
 """
 
 from __future__ import annotations
@@ -31,22 +31,26 @@ from consilium.ledger.api import Refused
 
 FOLDER: Final = "slips"
 ELSEWHERE: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.WITH_A_PHARMACY.code})
-"""Refusals after which a clerk asks who has the prescription."""
+"""The errors to which the holding pharmacy's name is added."""
 MOMENT_MS: Final = 60_000
-"""Within which a second filling may be the first one, pressed twice."""
+"""The window in which a second fill may be an accidental repeat of the first."""
 WHO: Final = {
-    "client": "this program refuses, and sent nothing",
-    "ledger": "the ledger refuses",
-    "reader": "this program refuses, by what the doctor signed",
+    "client": "rejected by this client before anything was sent",
+    "ledger": "rejected by the ledger",
+    "reader": "rejected by this client after checking the signed prescription",
 }
 
 Slips = Annotated[
     Path | None,
-    option("--slips DIR", "Where slips are kept.", show_default="`slips` in the node's folder, else here"),
+    option(
+        "--slips DIR",
+        "The folder in which slips are saved.",
+        show_default="`slips` in the node's folder, or else in the current folder",
+    ),
 ]
 
 
-# --- who signs, and which slip --------------------------------------------------------------------------------------
+# --- choosing the signer and the slip ---------------------------------------------------------------------------------
 
 
 def desk(
@@ -55,19 +59,21 @@ def desk(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Signer:
-    """An institution: a patient's own wallet would tie the slip to the patient for whoever reads the chain."""
+    """Return the signer, rejecting a patient's wallet because it would link the slip to the patient on the chain."""
     signer = anybody(node, wallet_file, speaks_for, passphrase_file)
     if signer.wallet.role == "patient":
         raise Refused(
             "cli.bad_value",
-            f"{wallet_file}: an institution hands it in, so that the chain does not say whose the slip is",
+            f"{wallet_file}: use an institution's wallet, so that the chain does not link the slip to the "
+            "patient",
         )
     return signer
 
 
 def onlooker(node: Node) -> Signer:
-    """The institution of the node's folder, which is given what was sealed for it. Else nobody: then the slip itself
-    speaks."""
+    """Return the node's institution as the reader, or else a throwaway wallet, in which case the slip's key gives
+    access.
+    """
     try:
         return Signer(node.institution())
     except Refused as refusal:
@@ -77,8 +83,7 @@ def onlooker(node: Node) -> Signer:
 
 
 async def in_turn(session: Session, slip: View, perform: Callable[[Found], Awaitable[Found]]) -> Found:
-    """Act on a slip as it is. Where somebody else did so in the same moment, look again, and act on what is so then:
-    the ledger says whether anything is left to do."""
+    """Run `perform` on the slip's current state, and retry once if a concurrent operation has changed it."""
     found = await client.look(session, slip)
     try:
         return await perform(found)
@@ -92,31 +97,33 @@ SlipOption = Annotated[
     str | None,
     option(
         "--slip CODE|FILE",
-        "The slip: its code, its link, a file with either, or the first letters of one that is kept.",
-        show_default="you are asked: scan it, or type it",
+        "The slip's code or link, a file that contains either, or the first characters of a saved slip.",
+        show_default="prompted for: scan or type it",
     ),
 ]
 
 
 def asked_slip(slip: SlipOption = None) -> str:
-    """What says which slip is meant."""
+    """Return the `--slip` value, prompting for it if it is missing."""
     return slip if slip is not None else str(typer.prompt("The slip's code", err=True))
 
 
-# --- acting ---------------------------------------------------------------------------------------------------------
+# --- operations -------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class Counter:
-    """See the module."""
+    """A session, a folder of saved slips and an output channel for operating on prescriptions."""
 
     session: Session
     folder: SlipFolder
     report: Report
 
     async def give(self, typed: str, perform: Callable[[Found, Keep], Awaitable[Found]]) -> Answer:
-        """As `act`, for what must not happen twice where somebody presses twice. Raises Refused
-        `prescription.given_meanwhile`."""
+        """Like `act`, but reject what looks like an accidental repeat of a fill.
+
+        Raises Refused `prescription.given_meanwhile`.
+        """
         known = self.folder.known(self.folder.find(typed), began_s())
 
         async def once(found: Found, keep: Keep) -> Found:
@@ -125,14 +132,14 @@ class Counter:
             is_newest = gave_last and state.reported is None and time_ms < state.acted_ms + MOMENT_MS
             if is_newest and found.number > known:
                 seen = await self.seen(found)
-                self.folder.keep(found.slip, seen)  # who types it again has been told
+                self.folder.keep(found.slip, seen)  # the user has now been warned, so a repeat is deliberate
                 raise GIVEN_MEANWHILE(status_text.became(seen))
             return await perform(found, keep)
 
         return await self.act(typed, once)
 
     async def act(self, typed: str, perform: Callable[[Found, Keep], Awaitable[Found]]) -> Answer:
-        """Do something with a slip, keep what is known of it from then on, and say what is so."""
+        """Run an operation on a slip, save its new state and describe it."""
         slip = self.folder.find(typed)
         with naming_who(self.report):
             done = await self.resume(slip)
@@ -140,63 +147,67 @@ class Counter:
                 done = await self._performed(slip, perform)
             else:
                 self.report.note(
-                    "The last act on this slip had not been answered. It took effect; nothing else was done."
+                    "The previous operation on this slip was unconfirmed but did take effect. Nothing new "
+                    "was submitted."
                 )
         return await self.answer(done)
 
     async def issue(self, make: Callable[[Keep], Awaitable[Found]]) -> Found:
-        """Make a slip. One of which nobody was told is found by its name here."""
+        """Issue a prescription. If the outcome is unknown, save the slip and tell the user how to check it."""
         try:
             return await make(self.folder)
         except Interrupted as interrupted:
             called = self.folder.keep(interrupted.unfinished.slip())
             self.report.note(
-                "Nobody knows yet whether the ledger took it. Do not prescribe it again: "
-                f"`consilium prescription show --slip {called}` finds out, and shows the slip."
+                "It is not yet known whether the transaction committed. Do not prescribe it again: "
+                f"`consilium prescription show --slip {called}` checks and shows the slip."
             )
             raise
 
     async def show(self, typed: str, *, whole: bool) -> tuple[Found, Answer]:
-        """What a slip says, and where it stands. With `whole` the slip itself is kept, and not only the view of it."""
+        """Return a slip's content and status. With `whole`, save the full slip and not only its view."""
         slip = self.folder.find(typed)
         finished = await self.resume(slip)
         found = finished or await self.opened(await client.look(self.session, slip))
         answer = await self.answer(found, whole=whole)
         if finished is not None and type(finished.slip) is not type(slip):
-            code = finished.slip.code  # it was issued, and nobody was told
+            code = finished.slip.code  # it was issued, but its code was never shown
             answer = Answer({**answer.value, "code": code}, f"{answer.shown}\nSlip: {code}")
         return found, answer
 
     async def answer(self, found: Found, *, whole: bool = False) -> Answer:
-        """What is so with a slip from now on, which is kept."""
+        """Save a slip's current state and describe it."""
         seen = await self.seen(found)
         return Answer(value(self.folder.keep(found.slip, seen, whole=whole), seen), status_text.told(seen))
 
     async def seen(self, found: Found) -> Seen:
-        """What was found, as lists have it."""
+        """Summarise a slip's state for lists."""
         found = await self.opened(found)
         time_ms, before = await self.session.tip_ms(), self.folder.seen(found.slip)
         return status_text.seen(found, time_ms, before, await self._reported(found))
 
     async def _reported(self, found: Found) -> Decimal:
-        """How much its pharmacy says that it is giving; nothing where that cannot be had."""
+        """Return the quantity that the pharmacy has reported as pending, or 0 if it is unavailable."""
         if found.text is None or found.state.reported is None:
             return Decimal(0)
         try:
             note = await read_note(self.session, found, contract.REPORT_LETTER, ())
         except Refused as refusal:
-            self.report.note(f"What is being given cannot be read: {refusal.words}")
+            self.report.note(f"Cannot read the pending dispensing: {refusal.words}")
             return Decimal(0)
         return note.entries[-1].amount if note.entries else Decimal(0)
 
     async def opened(self, found: Found) -> Found:
-        """The same with its sealed text. Where that cannot be had, or is unsound, what the ledger says still holds."""
+        """Add the decrypted prescription to a slip.
+
+        If it is unavailable or invalid, warn and keep the ledger state.
+        """
         if found.text is not None:
             return found
         try:
             return await client.show(self.session, found)
         except Refused as refusal:
-            self.report.note(f"What it says cannot be read: {refusal.words}")
+            self.report.note(f"Cannot read the prescription: {refusal.words}")
             return found
 
     async def _performed(self, slip: View, perform: Callable[[Found, Keep], Awaitable[Found]]) -> Found:
@@ -204,14 +215,15 @@ class Counter:
             return await in_turn(self.session, slip, lambda found: perform(found, self.folder))
         except Interrupted:
             self.report.note(
-                "Nobody knows yet whether the ledger took it. Type the same again: it is done once."
+                "It is not yet known whether the transaction committed. Repeat the same command: it takes "
+                "effect only once."
             )
             raise
         except Refused as refusal:
             if refusal.code in ELSEWHERE:
                 found = await client.look(self.session, slip)
                 if found.state.pharmacy is not None:
-                    refusal.detail = f"{refusal.words} {found.state.pharmacy.hex()} has it."
+                    refusal.detail = f"{refusal.words} {found.state.pharmacy.hex()} holds it."
             raise
 
     async def resume(self, slip: View) -> Found | None:
@@ -227,13 +239,15 @@ class Counter:
 
 
 def counter(session: Session, chosen: Node, report: Report, folder: Path | None) -> Counter:
-    """The counter of a command, with the folder that `--slips` names, else the usual one."""
+    """Create a command's context, using the `--slips` folder or the default one."""
     return Counter(session, SlipFolder(folder or (folder_of(chosen) or Path()) / FOLDER), report)
 
 
 async def at_desk(desk: Desk, task: contract.Task) -> Counter:
-    """The counter of somebody at the institution's portal. Raises Refused `prescription.not_accredited` unless an
-    issuer says that this person may do the task."""
+    """Create the context for a portal user.
+
+    Raises Refused `prescription.not_accredited` unless they may do the task.
+    """
     time_ms = await desk.session.tip_ms()
     if not await known(desk.session, {}).judge(lambda state: contract.may(state, desk.person, task, time_ms)):
         raise contract.NOT_ACCREDITED(f"{desk.person.hex()} to {task}")
@@ -241,14 +255,16 @@ async def at_desk(desk: Desk, task: contract.Task) -> Counter:
 
 
 def value(called: str, seen: Seen) -> dict[str, Any]:
-    """A slip for programs, by the name under which it is kept."""
+    """Return a slip's summary as JSON fields, with its local name."""
     return {"slip": called, **msgspec.to_builtins(seen), "says": status_text.became(seen)}
 
 
 @contextmanager
 def naming_who(report: Report, done: Answer | None = None) -> Iterator[None]:
-    """Where somebody says no, say who: this program, by itself or by what others sealed, or the ledger. What is `done`
-    by then is told with it."""
+    """Add the origin to prescription errors: this client, its check of decrypted data, or the ledger.
+
+    `done` holds results that were completed before the error, and is reported with it.
+    """
     try:
         yield
     except Refused as refusal:

@@ -1,11 +1,11 @@
-"""A prescription of this network as other systems read it: MedicationRequest, MedicationDispense and Task of FHIR R4.
+"""Export a prescription as FHIR R4 MedicationRequest, MedicationDispense and Task resources.
 
-    request = write_request(found, time_ms)       # what was prescribed, with its state
-    dispenses = write_dispenses(found)            # a Bundle of what was given so far
-    task = write_task(found, time_ms)             # where it stands, who holds it, what is left
+    request = write_request(found, time_ms)       # the order, with its current status
+    dispenses = write_dispenses(found)            # a Bundle of all dispensings so far
+    task = write_task(found, time_ms)             # its status, its holder and the remaining quantity
 
-`found` is what `client.show` returns to somebody who may read the sealed text. What a doctor or a pharmacy wrote stays
-as it was, members included that nobody here knows. `as_xml` writes any of these as XML.
+`found` is the result of `client.show` for a caller who may decrypt the prescription. Resources that a doctor or
+pharmacy wrote are preserved, including unknown elements. `as_xml` converts any of the results to XML.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from consilium.ledger.api import Refused
 
 TASK_CODES: Final = "http://hl7.org/fhir/CodeSystem/task-code"
 OTHER: Final = "urn:consilium:prescription"
-"""For words that FHIR has no code for."""
+"""The code system for concepts that have no FHIR code."""
 
 
 class _Words(NamedTuple):
-    """A state in the words of a MedicationRequest and of a Task, and for people."""
+    """A prescription state as a MedicationRequest status, a Task status and display text."""
 
     request: str
     task: str
@@ -41,20 +41,20 @@ class _Words(NamedTuple):
 
 _STATES: Final[dict[State, _Words]] = {
     "issued": _Words("active", "ready", "ready for any pharmacy"),
-    "claimed": _Words("active", "in-progress", "a pharmacy is at work on it"),
-    "on_hold": _Words("on-hold", "on-hold", "the doctor stopped it for now"),
-    "filled": _Words("completed", "completed", "everything was given"),
+    "claimed": _Words("active", "in-progress", "claimed by a pharmacy"),
+    "on_hold": _Words("on-hold", "on-hold", "put on hold by the prescriber"),
+    "filled": _Words("completed", "completed", "dispensed in full"),
     "cancelled": _Words("cancelled", "cancelled", "it was cancelled"),
-    "replaced": _Words("cancelled", "cancelled", "another prescription took its place"),
-    "over": _Words("stopped", "failed", "its last day is over"),
+    "replaced": _Words("cancelled", "cancelled", "replaced by another prescription"),
+    "over": _Words("stopped", "failed", "expired"),
 }
 
 
 def write_request(found: Found, time_ms: int) -> bytes:
-    """The MedicationRequest as the doctor wrote it, with the state that it has at a block time."""
+    """Return the doctor's MedicationRequest with its status at the given block time."""
     request = dict(_original(_text(found).prescription))
     words = _STATES[state_of(found, time_ms)]
-    # FHIR's `cancelled` says that nothing was given before.
+    # In FHIR, `cancelled` implies that nothing has been dispensed.
     is_begun = words.request == "cancelled" and bool(found.given)
     request["status"] = "stopped" if is_begun else words.request
     if words.request not in ("active", "completed"):
@@ -63,8 +63,7 @@ def write_request(found: Found, time_ms: int) -> bytes:
 
 
 def write_dispenses(found: Found) -> bytes:
-    """A Bundle with a MedicationDispense for all that was given, also in emergencies; what was taken back is there as
-    entered in error."""
+    """Return a Bundle of all dispensings, including emergency supplies. Reversed ones are `entered-in-error`."""
     prescription = _text(found).prescription
     fillings: list[tuple[bytes, list[dict[str, Any]]]] = []
     if found.note is not None:
@@ -87,7 +86,7 @@ def write_dispenses(found: Found) -> bytes:
 
 
 def write_task(found: Found, time_ms: int) -> bytes:
-    """Where the prescription stands at a block time."""
+    """Return a Task with the prescription's status at the given block time."""
     text = _text(found)
     limits, words = text.limits, _STATES[state_of(found, time_ms)]
     task: dict[str, Any] = {
@@ -112,7 +111,7 @@ def write_task(found: Found, time_ms: int) -> bytes:
 
 
 def write_all(found: Found, time_ms: int) -> bytes:
-    """All three in one Bundle."""
+    """Return the request, the dispenses and the task in one Bundle."""
     request, dispenses, task = (
         json.loads(written, parse_float=Decimal)
         for written in (write_request(found, time_ms), write_dispenses(found), write_task(found, time_ms))
@@ -122,24 +121,26 @@ def write_all(found: Found, time_ms: int) -> bytes:
 
 
 def as_xml(written: bytes) -> bytes:
-    """The same resource as XML. Raises Refused `prescription.bad_document` where it has members that are not in R4."""
+    """Convert a JSON resource to XML. Raises Refused `prescription.bad_document` if it has elements that are not in
+    R4.
+    """
     try:
         return xml_of(json.loads(written, parse_float=Decimal)).encode()
     except (KeyError, TypeError, AttributeError) as error:
-        raise BAD_DOCUMENT(f"{error} is not in R4, so it has no XML") from None
+        raise BAD_DOCUMENT(f"{error} is not an R4 element, so it cannot be written as XML") from None
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def _text(found: Found) -> Text:
     if found.text is None:
-        raise BAD_DOCUMENT("this reader is not given the sealed text")
+        raise BAD_DOCUMENT("the caller is not allowed to read the prescription")
     return found.text
 
 
 def _original(prescription: Prescription) -> dict[str, Any]:
-    """The MedicationRequest in the doctor's document."""
+    """Return the MedicationRequest from the doctor's document."""
     found = document_of(prescription.bundle).of("MedicationRequest")
     named = [one for one in found if one.id == prescription.request]
     if not found:
@@ -148,7 +149,7 @@ def _original(prescription: Prescription) -> dict[str, Any]:
 
 
 def _dispense(prescription: Prescription, entry: Entry, dispense: Dispense, raw: bytes) -> dict[str, Any]:
-    """As the pharmacy wrote it; from what it signed, where that is not there any more."""
+    """Return the pharmacy's original MedicationDispense, or rebuild it from the signed entry if it was dropped."""
     with suppress(Refused):
         originals = document_of(raw).of("MedicationDispense") if raw else []
         for one in originals:
@@ -166,7 +167,7 @@ def _dispense(prescription: Prescription, entry: Entry, dispense: Dispense, raw:
     if dispense.amount is not None:
         made["quantity"] = {"value": dispense.amount, **({"unit": dispense.unit} if dispense.unit else {})}
     if entry.act == "supply":
-        made["note"] = [{"text": "given in an emergency, and reported afterwards"}]
+        made["note"] = [{"text": "emergency supply, recorded afterwards"}]
     return made
 
 

@@ -1,6 +1,6 @@
-"""One list of medicines: of all slips that are kept, and of the patient's chart, with what became of each.
+"""A medication list that combines all saved slips, with their status, and the medications in a patient's chart.
 
-For a practice the same list says what was fetched of what it prescribed, for a pharmacy what it is at work on.
+For a practice the list shows which prescriptions were collected, and for a pharmacy which ones it holds.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.client import in_parts
 from consilium.ledger.api import Refused
 
-COLUMNS: Final = ("medicine", "what became of it", "last day", "slip")
-OF_SEVERAL: Final = ("patient", "medicine", "what became of it", "last day", "slip")
+COLUMNS: Final = ("medicine", "status", "last day", "slip")
+OF_SEVERAL: Final = ("patient", "medicine", "status", "last day", "slip")
 
 
 class Medicine(NamedTuple):
-    """A line of the list. `is_taken` says whether it counts where medicines are compared."""
+    """One row of the medication list. `is_taken` says whether it is included in the interaction check."""
 
     name: str
     products: Sequence[str]
@@ -40,17 +40,17 @@ class Medicine(NamedTuple):
     value: dict[str, Any]
 
 
-# --- where they come from -------------------------------------------------------------------------------------------
+# --- sources ----------------------------------------------------------------------------------------------------------
 
 
 async def of_slips(here: Counter, doctor: bytes | None = None) -> list[Medicine]:
-    """Those of all slips that are kept, or that one doctor prescribed, as they are now."""
+    """Return the current status of all saved slips, or of those that one doctor prescribed."""
 
     time_ms = await here.session.tip_ms()
 
     async def look(called: str, kept: Kept) -> tuple[str, Seen | None]:
         if kept.seen is not None and time_ms >= kept.seen.until_ms + contract.KEPT_MS:
-            return called, _ended(kept.seen, time_ms)  # nothing happens to it any more
+            return called, _ended(kept.seen, time_ms)  # its state can no longer change
         try:
             found = await client.look(here.session, kept.slip())
         except Refused as refusal:
@@ -70,7 +70,7 @@ async def of_slips(here: Counter, doctor: bytes | None = None) -> list[Medicine]
 
 
 def with_chart(found: Sequence[Medicine], path: Path) -> list[Medicine]:
-    """The list, and what a chart has beside it. A prescription that has a slip stands in it once."""
+    """Add a chart's medications to the list, skipping those that already have a slip."""
     known = {one.request for one in found if one.request}
     charted = [
         Medicine(
@@ -103,15 +103,15 @@ def _of_slip(called: str, seen: Seen) -> Medicine:
 
 
 def _ended(seen: Seen, time_ms: int) -> Seen:
-    """What is known of a slip that the ledger has forgotten: it does that thirty days after the end."""
+    """Return the last known state of a slip that the ledger may have removed, marking it as expired if it is."""
     return msgspec.structs.replace(seen, state="over") if seen.is_open and time_ms >= seen.until_ms else seen
 
 
-# --- what they say --------------------------------------------------------------------------------------------------
+# --- output -----------------------------------------------------------------------------------------------------------
 
 
 def checked(found: Sequence[Medicine], table_file: Path) -> Checked:
-    """Which of those that the patient takes do not go together, by a table."""
+    """Check the medicines that the patient takes against an interaction table."""
     taken: dict[str, set[str]] = {}
     for one in found:
         if one.is_taken:
@@ -120,11 +120,11 @@ def checked(found: Sequence[Medicine], table_file: Path) -> Checked:
 
 
 def answer(found: Sequence[Medicine], said: Checked | None) -> Answer:
-    """The list, with what a table of interactions said."""
+    """Format the medication list with the result of the interaction check, if any."""
     title = "1 medicine" if len(found) == 1 else f"{len(found)} medicines"
     rows = [(one.name, one.became, one.last_day, one.slip) for one in found]
     patients = [str(one.value.get("patient") or "") for one in found]
-    if len(set(patients) - {""}) > 1:  # it is a practice's, or a pharmacy's
+    if len(set(patients) - {""}) > 1:  # the list belongs to a practice or a pharmacy
         named = [(patient, *row) for patient, row in zip(patients, rows, strict=True)]
         shown = table(title, OF_SEVERAL, named)
     else:
@@ -139,17 +139,17 @@ def answer(found: Sequence[Medicine], said: Checked | None) -> Answer:
 
 def _said(said: Checked) -> str:
     lines = [f"{one.severity}: {one.first} and {one.second}. {one.sentence}" for one in said.found]
-    lines = lines or ["This table knows of none that do not go together."]
+    lines = lines or ["The table lists no interactions between these medicines."]
     if said.unknown:
-        lines.append(f"It says nothing at all about {', '.join(said.unknown)}.")
+        lines.append(f"Not checked, because the table does not include them: {', '.join(said.unknown)}.")
     return "\n".join(lines)
 
 
-# --- what is over ---------------------------------------------------------------------------------------------------
+# --- clean-up ---------------------------------------------------------------------------------------------------------
 
 
 async def clear(here: Counter) -> Answer:
-    """Remove from the ledger what ended thirty days ago. The folder still knows what became of it."""
+    """Remove slips that expired at least 30 days ago from the ledger. The local folder keeps their final state."""
     time_ms = await here.session.tip_ms()
     ended = []
     for _, kept in here.folder.each():
@@ -164,7 +164,5 @@ async def clear(here: Counter) -> Answer:
                 ended.append(found)
     for start in range(0, len(ended), contract.CLEARED_MAX):
         await client.clear(here.session, ended[start : start + contract.CLEARED_MAX])
-    told = (
-        f"{len(ended)} gone from the ledger" if ended else "no slip that is kept here ended thirty days ago"
-    )
+    told = f"{len(ended)} removed from the ledger" if ended else "no saved slip expired at least 30 days ago"
     return Answer({"cleared": len(ended)}, told)

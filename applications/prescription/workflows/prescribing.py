@@ -1,6 +1,6 @@
-"""How a doctor prescribes at the portal: what is to be signed is written here, and signed on the doctor's own device.
+"""Prescribing through the portal: the server drafts the prescription, and the doctor signs it on their own device.
 
-The page shows what the text says before the doctor signs it. The slip is made with it, and worth nothing until then.
+The page shows the draft before it is signed. The slip is generated with the draft and has no effect until then.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ Word = Annotated[str, msgspec.Meta(min_length=1, max_length=WORD_CHARS_MAX)]
 
 
 class Ordered(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the doctor typed. `days` is how long it is given, 0 for as long as the country's rules say."""
+    """The order that the doctor typed. `days` is its validity, or 0 for the default under the country's rules."""
 
     patient: Word
     medicine: Word
@@ -44,27 +44,27 @@ class Ordered(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Draft(msgspec.Struct, frozen=True):
-    """A text (hexadecimal) that lacks the doctor's key and signature, and the slip that it is for."""
+    """A new slip and its hex-encoded prescription text, which still lacks the doctor's key and signature."""
 
     slip: str
     text: str
 
 
 class Signed(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The same with both."""
+    """A draft to which the doctor has added their key and signature."""
 
     slip: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
     text: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2})*$", max_length=2 * texts.LENGTHS[-1])]
 
 
 class Issued(msgspec.Struct, frozen=True):
-    """The slip that the patient is given."""
+    """The code of the issued slip, for the patient."""
 
     slip: str
 
 
 async def draft(desk: Desk, asked: Ordered) -> Draft:
-    """What the doctor is to sign."""
+    """Draft the prescription for the doctor to sign."""
     session = (await at_desk(desk, "prescribe")).session
     time_ms, slip = await session.tip_ms(), slips.new()
     order = Order(
@@ -87,11 +87,11 @@ async def draft(desk: Desk, asked: Ordered) -> Draft:
 
 
 async def issue(desk: Desk, asked: Signed) -> Issued:
-    """Prescribe what they signed. Asked again, it is prescribed once."""
+    """Issue a signed prescription. Repeating the request issues it only once."""
     here, slip = await at_desk(desk, "prescribe"), slips.require_whole(slips.read(asked.slip))
     text = codec.decode(bytes.fromhex(asked.text), Text, texts.OPEN_BYTES_MAX)
     if text.doctor != desk.person:
-        raise NOT_SIGNED("somebody else is logged in")
+        raise NOT_SIGNED("the signer is not the user who is logged in")
     try:
         found = await here.resume(slip) or await here.issue(
             lambda keep: client.issue_signed(here.session, slip, text, keep=keep)

@@ -1,7 +1,7 @@
-"""Slips that somebody keeps: a folder with a small file for each, named by the first letters of the slip's code.
+"""A folder of saved slips, with one small file for each, named after the first characters of its code.
 
-A patient keeps the slip itself, which speaks for them; an institution the view of it, with which it can look, and act
-for itself alone. An act that was signed and not answered stands in the file too, until it has come to its end.
+A patient saves the full slip, which can sign. An institution saves only the read-only view. The file also holds the
+outbox entry of an unconfirmed operation until it is resolved.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ PHOTO_CHARS_MAX: Final = 100_000
 KEPT_MAX: Final = 100_000
 
 CALLED_GROUPS: Final = 2
-"""Of a code: one would do to type, and two slips of a large pharmacy could share it."""
+"""How many groups of a code form a file name. One is enough to type, but could collide in a large pharmacy."""
 
 _SHORT: Final = re.compile(r"[0-9A-Za-z]{4}(?:-[0-9A-Za-z]{4}){0,5}")
 _ALIKE: Final = str.maketrans("OIL", "011")
 
 
 class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A file: `number` is how often somebody had acted on the slip when it was seen last."""
+    """The content of a slip's file. `number` is how many operations the slip had when it was last seen."""
 
     code: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
     number: Annotated[int, msgspec.Meta(ge=0)] = 0
@@ -45,28 +45,32 @@ class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fiel
     unfinished: bytes | None = None
 
     def slip(self) -> View:
-        """The slip, which is looked for where it was seen last. Raises Refused `prescription.bad_code`."""
+        """Return the slip, set to start look-ups at its last known name. Raises Refused `prescription.bad_code`."""
         found = slips.read(self.code)
         found.seen = self.number
         return found
 
 
 class SlipFolder:
-    """See the module. The folder is made when the first slip is kept."""
+    """A folder of saved slips, which is created when the first one is saved."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._found: dict[View, Path] = {}
 
     def find(self, text: str) -> View:
-        """The slip that somebody means: by its code or link, a file in which that stands, or the first letters of one
-        that is kept here. Raises Refused `prescription.bad_code`, `cli.ambiguous`, `config.*`."""
+        """Resolve a code, a link, a file that contains either, or the first characters of a saved slip.
+
+        Raises Refused `prescription.bad_code`, `cli.ambiguous`, `config.*`.
+        """
         try:
             slip = slips.read(text)
         except Refused as refusal:
             named = self._named(text)
             if named is None and _SHORT.fullmatch(text.strip()):
-                raise BAD_CODE(f"{refusal.detail}; and none that is kept in {self.path} begins so") from None
+                raise BAD_CODE(
+                    f"{refusal.detail}; and no slip in {self.path} starts with these characters"
+                ) from None
             if named is None:
                 raise refusal from None
             slip = _in_file(named)
@@ -77,30 +81,29 @@ class SlipFolder:
         return slip
 
     def each(self) -> Iterator[tuple[str, Kept]]:
-        """All that are kept, with their names. Raises Refused `cli.bad_value` where a file is none."""
+        """Yield every saved slip with its local name. Raises Refused `cli.bad_value` if a file is malformed."""
         for path in sorted(self.path.glob(f"*{SUFFIX}"))[:KEPT_MAX]:
             yield path.stem, _read(path)
 
     def seen(self, slip: View) -> Seen | None:
-        """What was known of a slip when it was seen last."""
+        """Return a slip's last saved summary, or None."""
         _, kept = self._place(slip)
         return None if kept is None else kept.seen
 
     def known(self, slip: View, time_s: float) -> int:
-        """How often somebody had acted on a slip, as far as this folder said at that time; 0 where it said nothing or
-        was written since."""
+        """Return the slip's saved operation count as of `time_s`, or 0 if its file is missing or has changed since."""
         path, kept = self._place(slip)
         return 0 if kept is None or path.stat().st_mtime >= time_s else kept.number
 
     def unfinished(self, slip: View) -> Unfinished | None:
-        """What was signed and not answered."""
+        """Return the slip's pending outbox entry, or None."""
         _, kept = self._place(slip)
         if kept is None or kept.unfinished is None:
             return None
         return codec.decode(kept.unfinished, Unfinished, FILE_BYTES_MAX)
 
     def keep(self, slip: View, seen: Seen | None = None, *, whole: bool = False) -> str:
-        """Keep what is known of a slip, and the slip itself if `whole`. Returns how it is called here."""
+        """Save a slip's summary and its view, or the full slip if `whole`. Return its local name."""
         path, kept = self._place(slip)
         code = slip.code if whole else slip.view.code
         if kept is None:
@@ -135,8 +138,10 @@ class SlipFolder:
         return path.stem
 
     def _place(self, slip: View) -> tuple[Path, Kept | None]:
-        """Where a slip is kept, or would be: under so many groups of its code as no other has. An institution keeps the
-        view alone, and nevertheless under the letters that stand on the paper."""
+        """Return a slip's file path and content, using as many groups of its code as are needed for a unique name.
+
+        An institution stores only the view, but names the file after the code on the patient's paper.
+        """
         known = self._found.get(slip.view)
         if known is not None and known.exists():
             return known, _read(known)
@@ -148,10 +153,10 @@ class SlipFolder:
             kept = _read(path)
             if kept.slip().view == slip.view:
                 return path, kept
-        raise Refused("cli.unwritable", f"{self.path}: no name is left")
+        raise Refused("cli.unwritable", f"{self.path}: every file name for this slip is taken")
 
     def _named(self, text: str) -> Path | None:
-        """A file that was named, or the one that is kept under these letters."""
+        """Return the file that `text` names, or the saved slip whose name starts with it."""
         given = named_file(text)
         if given is not None:
             return given
@@ -165,7 +170,7 @@ class SlipFolder:
 
 
 def _in_file(path: Path) -> View:
-    """The slip of a file that this module wrote, or of a text in which its code or link stands, as a photo's."""
+    """Read a slip from a saved slip file, or from any text that contains its code or link, such as OCR output."""
     if path.suffix == SUFFIX:
         return _read(path).slip()
     text = read_bounded(path, FILE_BYTES_MAX).decode("utf-8", "replace")[:PHOTO_CHARS_MAX]
@@ -177,7 +182,7 @@ def _in_file(path: Path) -> View:
             refusals.append(refusal)
     if refusals:
         raise refusals[0]
-    raise BAD_CODE(f"{path}: no code stands in it")
+    raise BAD_CODE(f"{path}: it contains no code")
 
 
 def _read(path: Path) -> Kept:

@@ -1,4 +1,4 @@
-"""What is so with a prescription, and what can be done next, in a sentence that people at a counter read."""
+"""Describe a prescription's status and the next step in sentences for pharmacy staff and patients."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from consilium.applications.prescription.model.document import Note
 State = Literal["cancelled", "claimed", "deleted", "filled", "issued", "on_hold", "over", "replaced"]
 CHARS_MAX: Final = 400
 COUNTED: Final = frozenset({"ampoule", "bottle", "capsule", "dose", "package", "patch", "tablet", "vial"})
-"""Units of which there are one or more."""
+"""The units that take a plural."""
 
 _NOTHING: Final = Fraction(0)
 
@@ -27,19 +27,19 @@ Word = Annotated[str, msgspec.Meta(max_length=CHARS_MAX)]
 
 
 class Seen(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A prescription as it was last seen: what lists show, also once the ledger has forgotten it. Ids are hexadecimal.
+    """A summary of a prescription's last known state, which outlives its removal from the ledger. Ids are hexadecimal.
 
-    What it says is empty where the sealed text was not to be had. `given` and `total` are in `unit`.
+    The clinical fields are empty if the encrypted text was unavailable. `given` and `total` are in `unit`.
     """
 
     state: State
     clinic: Word
     pharmacy: Word | None = None
-    """Who is at work on it."""
+    """The pharmacy that holds the prescription."""
     gave_last: Word | None = None
     from_ms: int
     until_ms: int
-    """Before which it is given."""
+    """The time at which the prescription expires."""
     last_day: Word
     seen_ms: int
     medicine: Word = ""
@@ -52,29 +52,29 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     given: Word = ""
     left: Word = ""
     ready: Word = ""
-    """Of that, what can be given now."""
+    """The part of the remainder that can be dispensed now."""
     reported: Word = ""
-    """What its pharmacy says that it is giving."""
+    """The quantity that the holding pharmacy has reported as pending."""
     again_day: Word = ""
-    """From which day on there is more, if that has to wait."""
+    """The date of the next portion if it is not yet due."""
     portion: Word = ""
-    """What is given at one time."""
+    """The quantity for each fill."""
     every_days: int = 0
     unit: Word = ""
 
     @property
     def is_open(self) -> bool:
-        """Whether something can still be given."""
+        """Whether more can still be dispensed."""
         return self.state in ("claimed", "issued", "on_hold")
 
     @property
     def was_given(self) -> bool:
-        """Whether something was given. Where its text was not to be had, what the ledger counts says it."""
+        """Whether anything has been dispensed. If the text is unavailable, this relies on the ledger's count."""
         return self.given not in ("", "0")
 
 
 def state_of(found: Found, time_ms: int) -> State:
-    """What a prescription is at this block time. That its last day is over, the ledger does not write down."""
+    """Return a prescription's state at a block time, including expiry, which the ledger does not record."""
     slip = found.state
     if slip.state not in ("claimed", "issued"):
         return slip.state
@@ -88,8 +88,11 @@ def _until_ms(found: Found) -> int:
 def seen(
     found: Found, time_ms: int, before: Seen | None = None, reported: Decimal | Fraction = _NOTHING
 ) -> Seen:
-    """What `client.show` found, at this block time. `before` says what the sealed text said to who is not told any
-    more, such as a pharmacy that let go; `reported` is how much is being given."""
+    """Summarise the result of `client.show` at a block time. `reported` is the pending quantity.
+
+    `before` supplies the clinical fields for a caller that can no longer read them, such as a pharmacy that has
+    released the slip.
+    """
     slip, text = found.state, found.text
     until_ms = _until_ms(found)
     about = Seen(
@@ -137,7 +140,7 @@ _SAID: Final = (
     "total",
     "unit",
 )
-"""What does not change."""
+"""The summary fields that never change."""
 
 
 def _recalled(about: Seen, before: Seen, found: Found) -> Seen:
@@ -152,7 +155,7 @@ def _recalled(about: Seen, before: Seen, found: Found) -> Seen:
 
 
 def became(one: Seen) -> str:
-    """What became of it, in a few words."""
+    """Describe a prescription's status in a few words."""
     given = _given(one)
     match one.state:
         case "filled":
@@ -160,25 +163,25 @@ def became(one: Seen) -> str:
         case "deleted":
             return f"{given}; the patient deleted it"
         case "cancelled" | "replaced" | "over":
-            ended = "its last day is over" if one.state == "over" else one.state
-            return f"{ended}; {given}" if one.was_given else f"{ended}, never fetched"
+            ended = "expired" if one.state == "over" else one.state
+            return f"{ended}; {given}" if one.was_given else f"{ended}, never collected"
         case "on_hold":
             return f"on hold; {given}" if one.was_given else "on hold"
         case "claimed":
-            giving = f", which is giving {amount_of(one.reported, one.unit)}" if one.reported else ""
+            giving = f", which is preparing {amount_of(one.reported, one.unit)}" if one.reported else ""
             return f"at {one.pharmacy}{giving}" + (f"; {given}" if one.was_given else "")
         case _:
-            return given if one.was_given else "not fetched"
+            return given if one.was_given else "not collected"
 
 
 def told(one: Seen) -> str:
-    """What is so, and what can be done next."""
+    """Describe a prescription's status and the next step."""
     medicine = one.medicine or "The prescription"
     return f"{medicine}: {became(one)}. {_next(one)}"
 
 
 def amount_of(number: str, unit: str) -> str:
-    """An amount for people: `20 capsules`, `1 capsule`, `150 mL`."""
+    """Format a quantity, such as `20 capsules`, `1 capsule` or `150 mL`."""
     if unit in ("", "1"):
         return number
     return f"{number} {unit}s" if unit in COUNTED and number != "1" else f"{number} {unit}"
@@ -186,17 +189,17 @@ def amount_of(number: str, unit: str) -> str:
 
 def _given(one: Seen) -> str:
     if not one.total:
-        return "something was given" if one.gave_last else "nothing was given"
+        return "some was dispensed" if one.gave_last else "nothing was dispensed"
     of = one.total if one.given == one.total else f"{one.given} of {one.total}"
     if not one.was_given:
-        return "nothing given"
+        return "nothing dispensed"
     over = Decimal(one.given) - Decimal(one.total)
     beyond = f", {amounts.written(over)} more than prescribed" if over > 0 else ""
-    return f"{amount_of(of, one.unit)} given{beyond}"
+    return f"{amount_of(of, one.unit)} dispensed{beyond}"
 
 
 def ordered(one: Seen) -> str:
-    """How much was prescribed: `60 capsules`, `20 capsules at a time, 80 in all, 28 days apart`."""
+    """Format the prescribed quantity, such as `60 capsules` or `20 capsules at a time, 80 in all, 28 days apart`."""
     if one.portion == one.total:
         return amount_of(one.total, one.unit)
     apart = f", {one.every_days} days apart" if one.every_days else ""
@@ -206,25 +209,25 @@ def ordered(one: Seen) -> str:
 def _next(one: Seen) -> str:
     match one.state:
         case "issued" if one.from_ms > one.seen_ms:
-            return f"Any pharmacy can fill it from {when(one.from_ms)} on."
+            return f"Any pharmacy can dispense it from {when(one.from_ms)}."
         case "issued":
-            return f"Any pharmacy can give {_ready(one)}."
+            return f"Any pharmacy can dispense {_ready(one)}."
         case "claimed":
-            return f"That pharmacy gives {_ready(one)}, or lets go."
+            return f"That pharmacy can dispense {_ready(one)}, or release it."
         case "on_hold":
-            return "Whoever prescribed it lets it go on (`resume`), or cancels it."
+            return "The prescriber can `resume` or cancel it."
         case "replaced":
             return "Ask for the newer slip."
         case "filled" | "deleted":
-            return "Nothing is left: whoever needs more asks the doctor."
+            return "Nothing is left. Ask the doctor if more is needed."
         case _:
-            return "Ask the doctor for another."
+            return "Ask the doctor for a new prescription."
 
 
 def _ready(one: Seen) -> str:
-    """What is given next, and when."""
+    """Describe what can be dispensed next, and when."""
     if one.ready in ("", "0"):
-        return f"more from {one.again_day} on" if one.again_day else f"the rest until {one.last_day}"
+        return f"more from {one.again_day}" if one.again_day else f"the rest until {one.last_day}"
     now = amount_of(one.ready, one.unit)
     return (
         f"{now} until {one.last_day}"
