@@ -1,6 +1,6 @@
-"""A function for each operation of supply, on lots and numbers of packs. `capture` makes them of what people record.
+"""The supply SDK, with one function for each operation on lots and pack numbers. `capture` builds on it for EPCIS.
 
-What a function returns is committed: others may still see the state before it for a moment.
+Each function returns once its transaction has committed. Other nodes may briefly still show the earlier state.
 """
 
 from __future__ import annotations
@@ -15,81 +15,104 @@ from consilium.contracts.api import ID_BYTES
 
 
 def new_id() -> bytes:
-    """For a lot, a page or a shipment."""
+    """Generate a random id for a lot, a page of a serial number list, or a shipment."""
     return secrets.token_bytes(ID_BYTES)
 
 
 async def accredit(session: Session, prefix: str, subject: bytes, not_after: int) -> Committed:
-    """Say who makes packs under a company prefix, as an issuer."""
+    """Accredit `subject` as the manufacturer for a GS1 company prefix until `not_after`.
+
+    The caller must be an issuer.
+    """
     return await session.act("supply.accredit", contract.Accredit(prefix, subject, not_after))
 
 
 async def make(session: Session, body: contract.Make) -> Committed:
-    """Put packs into trade: a maker's own, or those that come from outside of the network."""
+    """Commission packs: the caller's own as a manufacturer, or packs that come from outside the network.
+
+    Raises:
+        Refused: `supply.not_accredited`, `supply.bad_period`, `supply.made_already`.
+    """
     return await session.act("supply.make", body)
 
 
 async def describe(session: Session, body: contract.Describe) -> Committed:
-    """Name a page of the maker's list; the sealed page itself is left as a letter."""
+    """Register a page of the manufacturer's serial number list. The caller stores the page itself as private data."""
     return await session.act("supply.describe", body)
 
 
 async def send(session: Session, body: contract.Send) -> Committed:
-    """Send goods to another institution. They stay the sender's until they are received."""
+    """Ship goods to another institution. They belong to the sender until they are received.
+
+    Raises:
+        Refused: `supply.not_the_holder`; `supply.recalled` or `supply.expired` unless it is a return.
+    """
     return await session.act("supply.send", body)
 
 
 async def receive(session: Session, shipment: bytes, goods: Sequence[Goods]) -> Committed:
-    """Take what arrived of a shipment."""
+    """Receive the goods of a shipment that have arrived. Raises Refused `supply.not_in_shipment`."""
     return await session.act("supply.receive", contract.Receive(shipment, list(goods)))
 
 
 async def call_off(session: Session, shipment: bytes, goods: Sequence[Goods]) -> Committed:
-    """Take back what the receiver has not taken."""
+    """Cancel the shipment of goods that the receiver has not received. Raises Refused `supply.not_in_shipment`."""
     return await session.act("supply.call_off", contract.CallOff(shipment, list(goods)))
 
 
 async def sell(session: Session, goods: Sequence[Goods]) -> Committed:
-    """Sell packs, or use them in a patient: once, and for good."""
+    """Record that packs were sold or administered. Each pack can be sold only once.
+
+    Raises:
+        Refused: `supply.sold_already`, `supply.recalled`, `supply.expired`, `supply.not_the_holder`.
+    """
     return await session.act("supply.sell", contract.Sell(list(goods)))
 
 
 async def reverse(session: Session, goods: Sequence[Goods]) -> Committed:
-    """Take a sale back that did not happen, within ten days."""
+    """Reverse a sale within ten days. Raises Refused `supply.reversed_too_late`."""
     return await session.act("supply.reverse", contract.Reverse(list(goods)))
 
 
 async def remove(session: Session, goods: Sequence[Goods], why: contract.Lost) -> Committed:
-    """Take packs out of trade."""
+    """Decommission packs that were destroyed, used up or never made."""
     return await session.act("supply.remove", contract.Remove(list(goods), why))
 
 
 async def stop(session: Session, goods: Sequence[Goods], why: contract.Stopped) -> Committed:
-    """Say that packs were stolen, or look wrong: nobody sells or sends them."""
+    """Block packs that are stolen or suspect, so that they cannot be sold or shipped."""
     return await session.act("supply.stop", contract.Stop(list(goods), why))
 
 
 async def resume(
     session: Session, goods: Sequence[Goods], why: contract.Stopped | contract.Mistaken
 ) -> Committed:
-    """Say that stopped packs were found, or are right."""
+    """Return blocked or wrongly decommissioned packs to stock. `why` is the state that they are in now."""
     return await session.act("supply.resume", contract.Resume(list(goods), why))
 
 
 async def recall(
     session: Session, lot: bytes, reach: contract.Reach, notice: bytes | None = None
 ) -> Committed:
-    """Recall a lot, wherever its packs are, and all that is made of it."""
+    """Recall a lot and everything that is made from it, wherever the packs are.
+
+    Args:
+        reach: Whether the recall extends to pharmacies only or to patients too.
+        notice: The digest of a published document that gives the reason.
+
+    Raises:
+        Refused: `supply.not_the_maker`, `supply.too_many_recalls`.
+    """
     return await session.act("supply.recall", contract.Recall(lot, reach, notice))
 
 
 async def lift(session: Session, lot: bytes) -> Committed:
-    """Take a recall back."""
+    """Withdraw a recall that the caller issued."""
     return await session.act("supply.lift", contract.Lift(lot))
 
 
 async def answer(session: Session, lot: bytes, aside: int, heard: int) -> Committed:
-    """Answer a recall: so many packs are set aside, and of so many that were sold somebody has heard."""
+    """Respond to a recall: `aside` packs are quarantined, and `heard` sold packs are accounted for."""
     return await session.act("supply.answer", contract.Answer(lot, aside, heard))
 
 
@@ -99,15 +122,15 @@ async def clear(
     pages: Sequence[bytes] = (),
     shipments: Sequence[bytes] = (),
 ) -> Committed:
-    """Take what ended out of the ledger's state."""
+    """Remove expired lots, list pages and shipments from the ledger's state."""
     return await session.act("supply.clear", contract.Clear(list(lots), list(pages), list(shipments)))
 
 
 async def lot(session: Session, lot: bytes) -> contract.Lot | None:
-    """What the ledger says of a lot."""
+    """Return a lot's ledger state, or None if it is unknown."""
     return await CertifiedState(session.rpc).judge(lambda state: contract.LOTS.get(state, lot))
 
 
 async def whereabouts(session: Session, lot: bytes, place: int) -> packs.Party | None:
-    """Whose a pack is, and what became of it."""
+    """Return the holder and status of the pack with number `place` in a lot, or None."""
     return await CertifiedState(session.rpc).judge(lambda state: packs.party_of(state, lot, place))

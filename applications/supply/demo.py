@@ -1,5 +1,4 @@
-"""`consilium demo supply`: a lot from its maker to two pharmacies, a copy that nobody sells, and a recall that finds a
-patient whom nobody knows."""
+"""The `consilium demo supply` demo: a lot is shipped, a copy is caught, and a recall reaches an anonymous patient."""
 
 from __future__ import annotations
 
@@ -31,23 +30,24 @@ DAYS: Final = 700
 
 
 class Trader(NamedTuple):
-    """An institution with its book."""
+    """An institution's session and its local inventory database."""
 
     session: Session
     book: Book
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo. Each step is printed after it has happened."""
     teller = stage.teller
     async with demo_actors.temporary_stores(Book, len(stage.sessions)) as books:
         traders = [Trader(*pair) for pair in zip(stage.sessions, books, strict=True)]
         maker, linden, harbour, _ = traders
-        teller.heading("A lot goes from its maker to two pharmacies")
+        teller.heading("A lot goes from its manufacturer to two pharmacies")
         await _deliver(traders)
         teller.tell(
-            f"{INSTITUTIONS[MAKER]} made {len(SERIALS)} packs of {MEDICINE}, and sent two to each pharmacy. Their list "
-            "travelled with them, sealed: every node knows who has how many packs of something, and not of what."
+            f"{INSTITUTIONS[MAKER]} made {len(SERIALS)} packs of {MEDICINE} and shipped two to each "
+            "pharmacy, with an encrypted packing list. Every node knows who holds how many packs, but not "
+            "of which product."
         )
 
         teller.heading(f"{PATIENT} gets a pack")
@@ -55,39 +55,39 @@ async def tell(stage: Stage) -> None:
         teller.row(_code(SERIALS[0]))
         await _ask(teller, linden, SERIALS[0], is_fine=True)
         note = await _sell(linden, SERIALS[0])
-        teller.tell("It is sold, once and for good. She keeps a note of it, on paper or on her phone:")
+        teller.tell("The pack is marked as sold. She keeps a receipt for it, on paper or on her phone:")
         teller.row(f"{str(note)[:66]}…")
 
         teller.heading("A copy of it turns up elsewhere")
-        teller.tell(f"Somebody offers {INSTITUTIONS[HARBOUR]} a pack with the same number:")
+        teller.tell(f"{INSTITUTIONS[HARBOUR]} is offered a pack with the same serial number:")
         await _ask(teller, harbour, SERIALS[0], is_fine=False)
 
         teller.heading("The lot is recalled")
         (lot,) = await maker.book.lots(GTIN, LOT)
         await client.recall(maker.session, lot.id, "patients")
-        teller.tell(f"One word of {INSTITUTIONS[MAKER]}, and nobody sells a pack of it any more:")
+        teller.tell(f"After one transaction from {INSTITUTIONS[MAKER]}, no pack of the lot can be sold:")
         await _ask(teller, linden, SERIALS[1], is_fine=False)
         (found,) = await inventory.recalls_here(linden.session, linden.book)
         await client.answer(linden.session, lot.id, output.aside_of(found.row), 0)
         standing = await recalls.standing(maker.session, lot.id)
         silent = [INSTITUTIONS[_place(traders, one.who)] for one in standing.silent]
         teller.tell(
-            f"{INSTITUTIONS[LINDEN]} took {output.aside_of(found.row)} off the shelf, and said so. "
-            f"{INSTITUTIONS[MAKER]} counts who has not answered: {', '.join(silent)}."
+            f"{INSTITUTIONS[LINDEN]} took {output.aside_of(found.row)} off the shelf and responded. "
+            f"{INSTITUTIONS[MAKER]} sees who has not responded: {', '.join(silent)}."
         )
 
-        teller.heading("It reaches her, whom nobody knows")
+        teller.heading("The recall reaches the patient anonymously")
         mine = recalls.affected([note], await recalls.recalled(stage.sessions[AGENCY]))
         if not mine or silent != [INSTITUTIONS[HARBOUR]]:
-            raise Refused("demo.failed", "the recall did not find whom it should")
+            raise Refused("demo.failed", "the recall did not reach the expected parties")
         teller.tell(
-            f"{PATIENT}'s phone reads the list of all recalls, as everybody's does, and finds her note in it: bring "
-            "the pack back. No pharmacy, maker or node knows that she has it."
+            f"{PATIENT}'s phone downloads the same list of recalls as every other phone, finds her pack in "
+            "it, and tells her to return it. No pharmacy, manufacturer or node knows that she has it."
         )
 
 
 async def _deliver(traders: Sequence[Trader]) -> None:
-    """Accredited, made, sent and received."""
+    """Accredit the manufacturer, commission the packs, and ship them to both pharmacies."""
     maker, linden, harbour, agency = traders
     now_ms = await agency.session.tip_ms()
     end_ms = now_ms + 365 * DAY_MS

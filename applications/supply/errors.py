@@ -1,6 +1,6 @@
-"""What clients of the supply chain refuse beside the contract: codes, scans and documents that nobody can act on.
+"""Errors that the supply client raises for invalid codes, scans, documents and events.
 
-Where the contract has a code for the same reason, clients raise that one.
+If the contract has an error code for the same condition, the client raises that code instead.
 """
 
 from __future__ import annotations
@@ -11,141 +11,147 @@ from consilium.contracts.api import Refusal, declared
 
 ALREADY_PACKED: Final = Refusal(
     "supply.already_packed",
-    "It lies in a case already.",
-    "Record first that it was taken out of that case.",
+    "The item is already packed in a case.",
+    "First record that it was unpacked from that case.",
 )
 ANOTHERS_BOOK: Final = Refusal(
     "supply.anothers_book",
-    "This book of packs is another institution's.",
-    "Name your own node's folder, or your own book with `--book`.",
+    "This inventory database belongs to another institution.",
+    "Use your own node's folder, or give your own database with `--book`.",
 )
 BAD_CHECK_DIGIT: Final = Refusal(
     "supply.bad_check_digit",
-    "The last digit of a number does not fit the others: one of them is wrong or missing.",
-    "Scan the code again, or compare the number with the package, digit by digit.",
+    "The check digit does not match: a digit of the number is wrong or missing.",
+    "Scan the code again, or check each digit against the pack.",
 )
 BAD_CODE: Final = Refusal(
     "supply.bad_code",
-    "This is no code of a package that is known here.",
+    "This is not a recognised format of pack code.",
     "Scan the DataMatrix on the package. A typed code looks like (01)09521001123457(21)1001.",
 )
 BAD_DATE: Final = Refusal(
     "supply.bad_date",
     "A date in the code does not exist.",
-    "Scan the code again. If it stays, the package is printed wrong: put it aside, and ask who made it.",
+    "Scan the code again. If the date is still invalid, quarantine the misprinted pack and contact its "
+    "manufacturer.",
 )
 BAD_DOCUMENT: Final = Refusal(
     "supply.bad_document",
-    "This is no document of supply-chain events (EPCIS 2.0 in JSON, EPCIS 1.2 or 2.0 in XML), or some of its events "
-    "are not valid. Nothing of it counts.",
-    "The message names each event, counted from 0, and its element. Correct them in the system that wrote the "
-    "document, and send it again.",
+    "This is not an EPCIS document (2.0 in JSON, 1.2 or 2.0 in XML), or some of its events are invalid. "
+    "None of its events was recorded.",
+    "The message names each event, counted from 0, and its element. Correct them in the system that "
+    "exported the document, and submit it again.",
 )
 BOOK_UNUSABLE: Final = Refusal(
     "supply.book_unusable",
-    "The institution's book of packs cannot be read or written.",
-    "The message has the cause. See whether the disk is full, and who may write there; where the file is damaged, take "
-    "its last copy.",
+    "The institution's local inventory database cannot be read or written.",
+    "Fix the cause that the message gives, such as a full disk or permissions. If the file is damaged, "
+    "restore a backup.",
 )
 COMPRESSED_LINK: Final = Refusal(
     "supply.compressed_link",
-    "This web address seems to hold the code in compressed form, which only its own site can read.",
-    "Scan the DataMatrix on the package, or open the address and take the number that it shows.",
+    "This appears to be a compressed GS1 Digital Link, which is not supported.",
+    "Scan the DataMatrix on the package, or open the link and use the number that it shows.",
 )
 HERE_ALREADY: Final = Refusal(
     "supply.here_already",
-    "The pack is here already, and in trade.",
-    "Nothing to do: you may sell or send it.",
+    "The pack is already in your stock.",
+    "No action is needed. You can sell or ship it.",
 )
 ID_CONFLICT: Final = Refusal(
     "supply.id_conflict",
-    "An event with this id was recorded before, and said something else.",
-    "Give each event an id of its own. To correct one, declare it wrong, and record the right one under another id.",
+    "A different event with this id has already been recorded.",
+    "Give each event a unique id. To correct an event, send an error declaration and record the correct one "
+    "under a new id.",
 )
 INSIDE_ANOTHER: Final = Refusal(
     "supply.inside_another",
-    "It lies in a case, by all that was recorded, and would be moved without it.",
-    "Record first that it was taken out, or name the case.",
+    "The item is recorded as packed in a case, and cannot be moved without that case.",
+    "First record that it was unpacked, or give the code of the case.",
 )
 LOST_SEPARATOR: Final = Refusal(
     "supply.lost_separator",
-    "The scanner left out the separator between two fields, so nobody can tell where the first one ends.",
-    "Let the scanner send FNC1 as the character GS (hexadecimal 1D), or type the code as (01)…(21)….",
+    "The scanner omitted the separator between two fields, so the end of the first field is unknown.",
+    "Configure the scanner to send FNC1 as the character GS (hexadecimal 1D), or type the code as "
+    "(01)…(21)….",
 )
 NESTING_CYCLE: Final = Refusal(
     "supply.nesting_cycle",
-    "A case would lie in itself.",
-    "Compare the labels: two of them were mixed up.",
+    "A case would be packed inside itself.",
+    "Check the labels: two of them have probably been mixed up.",
 )
 NO_NOTE: Final = Refusal(
     "supply.no_note",
-    "No note of a pack is there.",
-    "Name the files or folders where you keep what the pharmacy gave you with your packs: texts with consilium:pack/….",
+    "No pack receipts were found.",
+    "Give the files or folders with the receipts from your pharmacy. Each receipt starts with "
+    "consilium:pack/….",
 )
 NO_SERIAL: Final = Refusal(
     "supply.no_serial",
-    "The code does not say which pack it is: it has no serial number.",
-    "Scan the DataMatrix, and not the bar code. Packs without a serial number cannot be told from copies.",
+    "The code has no serial number, so it does not identify a single pack.",
+    "Scan the DataMatrix instead of the linear barcode. Packs without a serial number cannot be "
+    "distinguished from copies.",
 )
 NOT_AS_PRINTED: Final = Refusal(
     "supply.not_as_printed",
-    "What is printed on the pack differs from what its maker recorded.",
-    "Do not hand it out: it may be a copy. Ask its maker.",
+    "The details on the pack differ from those that its manufacturer recorded.",
+    "Do not hand it out: it may be a copy. Contact its manufacturer.",
 )
 NOT_IN_CASE: Final = Refusal(
     "supply.not_in_case",
-    "It does not lie in that case.",
-    "Compare the labels; `consilium supply stock` says what lies where.",
+    "The item is not packed in that case.",
+    "Check the labels, and compare with `consilium supply stock`.",
 )
 NOT_LISTED: Final = Refusal(
     "supply.not_listed",
-    "Its maker's list has no such pack.",
-    "Do not hand it out: it may be a copy. Compare the code with the pack, and ask its maker.",
+    "The pack is not in its manufacturer's serial number list.",
+    "Do not hand it out: it may be a copy. Check the code against the pack, and contact its manufacturer.",
 )
 NOT_MADE_HERE: Final = Refusal(
     "supply.not_made_here",
-    "No member of this network makes the product, so nobody here can say whether it is genuine.",
-    "Ask the country's own system, or who sent it.",
+    "The product's manufacturer is not a member of this network, so its authenticity cannot be checked here.",
+    "Check it with the national verification system, or contact the supplier.",
 )
 NOT_TAKEN_BACK: Final = Refusal(
     "supply.not_taken_back",
-    "What this event did cannot be taken back by a word: it called off a shipment, or took over goods of several "
-    "senders.",
-    "Record what really happened since: send the goods again, or back.",
+    "An error declaration cannot undo this event, because it cancelled a shipment or received goods from "
+    "several senders.",
+    "Record what actually happened instead: ship the goods again, or return them.",
 )
 NOT_THE_AUTHOR: Final = Refusal(
     "supply.not_the_author",
-    "This institution did not record the event that is declared wrong.",
-    "Ask who recorded it to declare it wrong.",
+    "The error declaration refers to an event that this institution did not record.",
+    "Ask the institution that recorded the event to declare the error.",
 )
 NO_KEY: Final = Refusal(
     "supply.no_key",
-    "The code names no product, package, case or place: a serial number or a lot alone could be anybody's.",
-    "Scan the code that has the product's number (GTIN) in it.",
+    "The code does not identify a product, pack, case or location. A serial or lot number alone is not "
+    "unique.",
+    "Scan the code that includes the product number (GTIN).",
 )
 REPEATED_EVENT: Final = Refusal(
     "supply.repeated_event",
-    "The document has this event twice. It counts once.",
-    "Nothing to do; correct the system that wrote the document.",
+    "This event appears twice in the document and was recorded once.",
+    "No action is needed, but correct the system that exported the document.",
 )
 ROUNDED_NUMBER: Final = Refusal(
     "supply.rounded_number",
     "A spreadsheet has rounded the number, and its last digits are lost.",
-    "Take the number from its source again, into a column that is formatted as text.",
+    "Copy the number from its source again, into a column that is formatted as text.",
 )
 SERIAL_TAKEN: Final = Refusal(
     "supply.serial_taken",
-    "This serial number, or the label of this case, is in use already.",
-    "Draw another number. Packs with the same number count as copies.",
+    "This serial number or case label is already in use.",
+    "Use a different number. Packs with the same number are treated as copies.",
 )
 TOO_LONG: Final = Refusal(
     "supply.too_long",
-    "A field of the code has more characters than it may have.",
-    "Scan the code again. If it stays, the scanner leaves out the separators between the fields.",
+    "A field of the code is longer than allowed.",
+    "Scan the code again. If the error persists, the scanner is omitting the separators between fields.",
 )
 TOO_SHORT: Final = Refusal(
     "supply.too_short",
-    "A field of the code ends too early.",
+    "A field of the code is shorter than required.",
     "Scan the code again, or type all of its digits.",
 )
 

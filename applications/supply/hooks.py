@@ -1,4 +1,4 @@
-"""What other applications do with packs in one transaction with their own acts (`appkit.hooks`)."""
+"""Hooks that let other applications sell packs in the same transaction as their own operations (`appkit.hooks`)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consilium.client import Session
 
 @asynccontextmanager
 async def packs(session: Session, chosen: Node, codes: Sequence[str]) -> AsyncIterator[selling.Sale]:
-    """Packs that are about to be handed out."""
+    """Prepare a sale of the packs with these codes."""
     named = typed_events.named(codes)
     async with context.opened(chosen, None) as book:
         yield await selling.prepared(session, book, named)

@@ -1,4 +1,4 @@
-"""`consilium supply`: packs from their maker to who uses them, in a few words each."""
+"""The `consilium supply` commands, which track packs from the manufacturer to the patient."""
 
 from __future__ import annotations
 
@@ -63,11 +63,11 @@ from consilium.ledger.api import DIGEST_BYTES, Refused
 app = group()
 
 Goods = Annotated[Named, Made(goods)]
-Why = Annotated[contract.Stopped, option("--why", "What is wrong with them.")]
+Why = Annotated[contract.Stopped, option("--why", "The reason why the packs are blocked.")]
 WhoArgument = Annotated[bytes, argument("WHO", "An institution.", parser=identity_id)]
 
 
-# --- at the counter -------------------------------------------------------------------------------------------------
+# --- dispensing -------------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -86,10 +86,10 @@ async def verify(
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Say whether a pack may be handed out: genuine, not sold before, not recalled, not past its last day.
+    """Verify that a pack can be dispensed: it is genuine, unsold, not recalled and not expired.
 
-    Without a code it waits for a scanner, and answers each scan at once. The status is 1 where one must not be handed
-    out.
+    Without a code, it reads from a scanner and answers each scan immediately. Exits with status 1 if a pack must
+    not be dispensed.
     """
     async with context.looked_into(chosen, book) as known:
         if codes and len(codes) == 1:
@@ -111,14 +111,17 @@ async def sell(
     named: Goods,
     note: Annotated[
         Path | None,
-        option("--note FILE", "Write what whoever gets them keeps, one pack a line.", parser=free_path),
+        option(
+            "--note FILE", "Write the patient's pack receipts to a file, one on each line.", parser=free_path
+        ),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Sell packs, or use them in a patient: once, and for good. Whoever gets them keeps the note that is shown.
+    """Record that packs were sold or administered. Each pack can be sold only once.
 
-    By that note their own wallet finds a recall (`mine`), and nobody learns what they take.
+    Give the recipient the receipt that is shown. With it they can check for recalls (`mine`) without revealing what
+    they take.
     """
     async with opened(chosen, book) as known:
         sale = await selling.prepared(session, known, named)
@@ -133,9 +136,9 @@ async def sell(
 )
 @signed(by=anybody)
 async def reverse(session: Session, chosen: Node, named: Goods, *, book: BookOption = None) -> Answer:
-    """Take a sale back within ten days: the packs never left the counter."""
+    """Reverse a sale within ten days, if the packs never left the premises."""
     event = told(Correction, named, session.clock_ms, of="selling")
-    return await _recorded(session, chosen, book, named, event, "not sold, and here again")
+    return await _recorded(session, chosen, book, named, event, "sale reversed, back in stock")
 
 
 @app.command("mine", epilog=example("consilium supply mine notes --node demo/node-1"))
@@ -146,11 +149,14 @@ async def mine(
         list[Path],
         argument(
             "FILE...",
-            "Where you keep the notes of your packs: files, or folders; texts and FHIR exports too.",
+            "Files or folders that contain your pack receipts, including text files and FHIR exports.",
         ),
     ],
 ) -> Answer:
-    """Find out, as a patient, whether something that you were given is recalled. The node does not learn what it is."""
+    """Check whether a medicine or device that you were given is recalled.
+
+    The node does not learn which ones you have.
+    """
     own = noted.read(files)
     return output.mine(own, recalling.affected(own, await recalling.recalled(session)))
 
@@ -161,9 +167,9 @@ async def mine(
 @app.command("stock", epilog=example("consilium supply stock --node demo/node-1"))
 @signed(by=anybody)
 async def stock(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
-    """List what is here, on its way, sold and set aside, lot by lot, by the institution's own book."""
+    """List each lot's packs in stock, in transit, sold and set aside, from the local database."""
     async with opened(chosen, book) as known:
-        await capture.finish(session, known)  # what was not answered has its answer by now
+        await capture.finish(session, known)  # resolve any unconfirmed transactions first
         await inventory.coming(session, known)
         return output.stock(await inventory.rows(known))
 
@@ -171,7 +177,7 @@ async def stock(session: Session, chosen: Node, *, book: BookOption = None) -> A
 @app.command("incoming", epilog=example("consilium supply incoming --node demo/node-1"))
 @signed(by=anybody)
 async def incoming(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
-    """List what others sent here, and nobody received yet."""
+    """List the shipments to your institution that have not been received yet."""
     async with opened(chosen, book) as known:
         return output.incoming(await inventory.coming(session, known))
 
@@ -188,16 +194,14 @@ async def capture_(
     session: Session,
     chosen: Node,
     report: Report,
-    files: Annotated[
-        list[Path], argument("FILE...", "EPCIS 2.0 in JSON or XML, or 1.2 in XML, as your system writes it.")
-    ],
+    files: Annotated[list[Path], argument("FILE...", "EPCIS documents: 2.0 in JSON or XML, or 1.2 in XML.")],
     *,
     by_count: ByCountOption = False,
     book: BookOption = None,
 ) -> Answer:
-    """Record what happened, as your system tells it: packs made, packed, sent, received, sold, returned, destroyed.
+    """Capture EPCIS events: packs commissioned, packed, shipped, received, sold, returned or destroyed.
 
-    Each event counts or is refused by itself. A document that is not valid counts for nothing.
+    Each event is accepted or rejected independently. If a document is invalid, none of its events is recorded.
     """
     captured: dict[Path, list[capture.Outcome]] = {}
     async with opened(chosen, book) as known:
@@ -222,22 +226,22 @@ async def make(
     chosen: Node,
     named: Goods,
     lot: Annotated[
-        str | None, option("--lot NUMBER", "The lot's number.", show_default="as the codes say")
+        str | None, option("--lot NUMBER", "The lot number.", show_default="from the codes")
     ] = None,
     last_day: Annotated[
         datetime | None,
         option(
             "--last-day DAY",
-            "The last day on which they may be used.",
+            "The expiry date.",
             formats=["%Y-%m-%d"],
-            show_default="as the codes say",
+            show_default="from the codes",
         ),
     ] = None,
     *,
     by_count: ByCountOption = False,
     book: BookOption = None,
 ) -> Answer:
-    """Put packs into trade, as their maker: from now on they exist, and are here."""
+    """Commission new packs, as their manufacturer, and add them to your stock."""
     day = last_day.date() if last_day else named.last_day
     name = lot or named.lot
     event = told(Commissioning, named, session.clock_ms, lot=name, last_day=day, by_count=by_count)
@@ -249,18 +253,20 @@ async def make(
 async def describe(
     session: Session,
     chosen: Node,
-    product: Annotated[str, argument("GTIN", "The product's number, or a pack's code.")],
+    product: Annotated[str, argument("GTIN", "The product's GTIN, or the code of one of its packs.")],
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Leave the sealed list of a product's packs anew, as their maker, where nodes lost it.
+    """Republish a product's encrypted serial number list, as its manufacturer, if the nodes have lost it.
 
-    Packs come onto it by themselves when they leave for the first time.
+    Packs are added to the list automatically when they are first shipped.
     """
     gtin = getattr(scanned(product).key, "gtin", "")
     async with opened(chosen, book) as known:
         pages = await serial_publishing.describe_again(session, known, gtin)
-    return Answer({"gtin": gtin, "pages": pages}, f"{gtin}: {pages} pages of its list are with the nodes")
+    return Answer(
+        {"gtin": gtin, "pages": pages}, f"{gtin}: published {pages} pages of its serial number list"
+    )
 
 
 @app.command(
@@ -275,19 +281,21 @@ async def send(
     session: Session,
     chosen: Node,
     named: Goods,
-    to: Annotated[bytes, option("--to WHO", "Which institution gets them.", parser=identity_id)],
-    back: Annotated[bool, option("--back", "They return: recalled packs travel so alone.")] = False,
+    to: Annotated[bytes, option("--to WHO", "The receiving institution.", parser=identity_id)],
+    back: Annotated[
+        bool, option("--back", "Ship them as a return. Recalled packs can only be shipped this way.")
+    ] = False,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Send packs and cases to another institution. They stay here until it takes them. Their list travels sealed."""
+    """Ship packs and cases to another institution, with an encrypted packing list. They are yours until received."""
     async with opened(chosen, book) as known:
         gln = await typed_events.gln_of(known, to)
         event = told(Shipping, named, session.clock_ms, receiver=gln, is_return=back)
         await record(session, known, event)
     return Answer(
         {**output.goods_value(named), "to": to.hex()},
-        f"{output.called(named)} on the way to {to.hex()}, which receives them",
+        f"{output.called(named)} shipped to {to.hex()}, which must receive them",
     )
 
 
@@ -306,12 +314,12 @@ async def receive(
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Take over what arrived. What was announced and is not there stays with its sender."""
+    """Receive goods that have arrived. Anything that was shipped but is missing stays with the sender."""
     async with opened(chosen, book) as known:
-        coming = await inventory.coming(session, known)  # a case has no longer in it what was called off
+        coming = await inventory.coming(session, known)  # this also removes cancelled items from their cases
         named = arrived or inventory.all_of(coming)
         if not named:
-            return Answer(output.goods_value(named), "Nothing is on its way to here.")
+            return Answer(output.goods_value(named), "There are no incoming shipments.")
         await record(session, known, told(Receiving, named, session.clock_ms))
     return Answer(output.goods_value(named), f"{output.called(named)} received")
 
@@ -321,9 +329,9 @@ async def receive(
 )
 @signed(by=anybody)
 async def call_off(session: Session, chosen: Node, named: Goods, *, book: BookOption = None) -> Answer:
-    """Take back what was sent, and nobody received."""
+    """Cancel the shipment of goods that have not been received."""
     event = told(VoidShipping, named, session.clock_ms)
-    return await _recorded(session, chosen, book, named, event, "here again")
+    return await _recorded(session, chosen, book, named, event, "back in stock")
 
 
 @app.command(
@@ -335,18 +343,20 @@ async def remove(
     session: Session,
     chosen: Node,
     named: Goods,
-    why: Annotated[contract.Lost, option("--why", "What became of them; void: they were never made.")],
+    why: Annotated[
+        contract.Lost, option("--why", "What happened to the packs. Use void if they were never made.")
+    ],
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Take packs out of trade, for good."""
+    """Decommission packs that were destroyed, used up or never made."""
     now = session.clock_ms
     events = {
         "destroyed": told(Destroying, named, now),
         "used": told(Decommissioning, named, now),
         "void": told(Correction, named, now, of="making"),
     }
-    return await _recorded(session, chosen, book, named, events[why], "out of trade")
+    return await _recorded(session, chosen, book, named, events[why], "decommissioned")
 
 
 @app.command(
@@ -355,7 +365,7 @@ async def remove(
 )
 @signed(by=anybody)
 async def stop(session: Session, chosen: Node, named: Goods, why: Why, *, book: BookOption = None) -> Answer:
-    """Say that packs were stolen, or look wrong: nobody sells or sends them."""
+    """Block packs that are stolen or suspect, so that they cannot be sold or shipped."""
     event = told(Hold, named, session.clock_ms, reason=why)
     return await _recorded(session, chosen, book, named, event, "stopped")
 
@@ -368,26 +378,27 @@ async def stop(session: Session, chosen: Node, named: Goods, why: Why, *, book: 
 async def resume(
     session: Session, chosen: Node, named: Goods, why: Why, *, book: BookOption = None
 ) -> Answer:
-    """Say that stopped packs were found, or are right."""
+    """Unblock packs that have been found or cleared."""
     event = told(Hold, named, session.clock_ms, reason=why, is_lifted=True)
-    return await _recorded(session, chosen, book, named, event, "in trade again")
+    return await _recorded(session, chosen, book, named, event, "unblocked")
 
 
 async def _recorded(
     session: Session, chosen: Node, book: Path | None, named: Named, event: Reported, became: str
 ) -> Answer:
-    """One event, and what people are told of it."""
+    """Record one event and describe the result."""
     async with opened(chosen, book) as known:
         await record(session, known, event)
     return Answer(output.goods_value(named), f"{output.called(named)}: {became}")
 
 
-# --- papers ---------------------------------------------------------------------------------------------------------
+# --- DSCSA documents --------------------------------------------------------------------------------------------------
 
 TableOption = Annotated[
     Path | None,
     option(
-        "--names CSV", "What products and institutions are called: code,name,strength,form,container,address."
+        "--names CSV",
+        "A table of products and institutions, with the columns code,name,strength,form,container,address.",
     ),
 ]
 
@@ -402,13 +413,13 @@ TableOption = Annotated[
 async def statement(
     session: Session,
     chosen: Node,
-    sent: Annotated[str, argument("CODE", "A pack or case that was sent last with it.")],
+    sent: Annotated[str, argument("CODE", "A pack or case. Its most recent shipment is used.")],
     out: options.OutFile,
     names: TableOption = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Write what US law wants to go with a shipment (DSCSA): transaction information and transaction statement."""
+    """Write the DSCSA transaction information and transaction statement for a shipment (United States)."""
     table = dscsa.read_table(names)
     async with opened(chosen, book) as known:
         shipment = await inventory.shipment_of(known, scanned(sent).key)
@@ -426,13 +437,13 @@ async def statement(
 async def trace(
     session: Session,
     chosen: Node,
-    asked: Annotated[str, argument("CODE", "The pack or lot that somebody asks about.")],
+    asked: Annotated[str, argument("CODE", "The pack or lot to trace.")],
     out: options.OutFile,
     names: TableOption = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Answer a tracing request (DSCSA): from whom a pack or lot came here, to whom it went, and whom to warn of it."""
+    """Answer a DSCSA tracing request: who supplied a pack or lot, who received it, and whom to notify."""
     table = dscsa.read_table(names)
     async with opened(chosen, book) as known:
         paper = await dscsa.traced(known, session.identity, scanned(asked).key, table)
@@ -443,7 +454,9 @@ def _written(out: Path, paper: dscsa.Paper) -> Answer:
     write_json(out, paper.value)
     told = f"{out}: {plural(len(paper.value['transaction_information']), 'transaction')}"
     if paper.missing:
-        told += "\nThe law asks for more. Add to the table of --names:\n" + "\n".join(paper.missing)
+        told += "\nThe law requires more details. Add these to the --names table:\n" + "\n".join(
+            paper.missing
+        )
     return Answer({"file": str(out), "missing": list(paper.missing), **paper.value}, told)
 
 
@@ -460,41 +473,42 @@ async def recall(
     chosen: Node,
     lot: LotArgument,
     reach: Annotated[
-        contract.Reach, option("--reach", "Who gives packs back: those too who got them, or not.")
+        contract.Reach,
+        option("--reach", "How far the recall extends: to pharmacies only, or to patients as well."),
     ],
     notice: Annotated[
         bytes | None,
         option(
             "--notice DIGEST",
-            "Why: what `consilium documents publish` printed.",
+            "The recall notice: the digest that `consilium documents publish` printed.",
             parser=digits(DIGEST_BYTES, "a document's digest"),
         ),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Recall a lot, as its maker or an authority: from now on nobody sells it, wherever its packs are.
+    """Recall a lot, as its manufacturer or a regulator. Its packs can no longer be sold anywhere.
 
-    All that is made of it is stopped too. `recalls LOT` counts who has answered.
+    Lots that were made from it are blocked too. `recalls LOT` shows which institutions have responded.
     """
     async with opened(chosen, book) as known:
         lots = await context.lots_meant(session, known, lot)
     await recalling.recall_all(session, lots, reach, notice)
     return Answer(
         {"lots": [one.hex() for one in lots], "reach": reach},
-        f"{lot} is recalled. `consilium supply recalls '{lot}'` says who has answered.",
+        f"{lot} is recalled. `consilium supply recalls '{lot}'` shows who has responded.",
     )
 
 
 @app.command("lift", epilog=example("consilium supply lift '(01)09521001123457(10)A1' --node demo/node-0"))
 @signed(by=anybody)
 async def lift(session: Session, chosen: Node, lot: LotArgument, *, book: BookOption = None) -> Answer:
-    """Take a recall back, as who made it: it was a mistake."""
+    """Withdraw a recall that your institution issued in error."""
     async with opened(chosen, book) as known:
         lots = await context.lots_meant(session, known, lot)
     for one in lots:
         await client.lift(session, one)
-    return Answer({"lots": [one.hex() for one in lots]}, f"{lot} is not recalled any more")
+    return Answer({"lots": [one.hex() for one in lots]}, f"{lot} is no longer recalled")
 
 
 @app.command(
@@ -511,17 +525,24 @@ async def recalls(
     report: Report,
     lot: Annotated[
         str | None,
-        argument("[LOT]", "Say who has packs of it, and who has answered.", show_default="all that are here"),
+        argument(
+            "[LOT]",
+            "Show which institutions hold packs of this lot, and which have responded.",
+            show_default="all of your recalled lots",
+        ),
     ] = None,
     watch: Annotated[
-        bool, option("--watch", "Go on, and tell of each recall when it comes, until Ctrl-C.")
+        bool, option("--watch", "Keep running and report each new recall, until Ctrl-C.")
     ] = False,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """List recalled packs that are here or were sold here; or, of one lot, who has not answered yet."""
+    """List your recalled packs, in stock or sold. For one lot, show which institutions have not responded."""
     if watch and (lot is not None or report.as_json):
-        raise Refused("cli.bad_value", "--watch is for people, and all lots: programs subscribe to events")
+        raise Refused(
+            "cli.bad_value",
+            "--watch cannot be combined with a lot or --json: programs should subscribe to events",
+        )
     async with opened(chosen, book) as known:
         if watch:
             async for found in inventory.watched(session, known):
@@ -543,25 +564,25 @@ async def recalls(
 async def answer(
     session: Session,
     chosen: Node,
-    lot: Annotated[
-        str | None, argument("[LOT]", "Which recall is answered.", show_default="all recalls")
-    ] = None,
+    lot: Annotated[str | None, argument("[LOT]", "The recalled lot.", show_default="all recalls")] = None,
     aside: Annotated[
         int | None,
         option(
             "--aside N",
-            "So many packs were taken off the shelf.",
+            "The number of packs that you have quarantined.",
             min=0,
-            show_default="what the book says is here",
+            show_default="your stock in the local database",
         ),
     ] = None,
-    heard: Annotated[int, option("--heard N", "Of so many that were sold somebody has heard.", min=0)] = 0,
+    heard: Annotated[
+        int, option("--heard N", "The number of sold packs that you have accounted for.", min=0)
+    ] = 0,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Answer recalls, when the packs are off the shelf: how many were set aside, and of how many others you heard."""
+    """Respond to recalls with the number of packs that you quarantined and of sold packs that you accounted for."""
     if lot is None and (aside is not None or heard):
-        raise Refused("cli.bad_value", "--aside and --heard are of one recall: name its lot")
+        raise Refused("cli.bad_value", "--aside and --heard apply to one recall: give its lot")
     async with opened(chosen, book) as known:
         await known.require_owner(session.identity)
         found = await inventory.recalls_here(session, known)
@@ -576,7 +597,7 @@ async def answer(
     return output.answered(said)
 
 
-# --- who may, and what is over --------------------------------------------------------------------------------------
+# --- accreditation and clean-up ---------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -587,19 +608,19 @@ async def answer(
 async def accredit(
     session: Session,
     prefix: Annotated[
-        str, argument("PREFIX", "The GS1 company prefix: how the numbers of the maker's products begin.")
+        str, argument("PREFIX", "The GS1 company prefix that the manufacturer's GTINs start with.")
     ],
     maker: WhoArgument,
     until: options.Until,
 ) -> Answer:
-    """Say who makes packs under a company prefix, as an institution with the role issuer; said again, with a new end.
+    """Accredit a manufacturer for a GS1 company prefix, or change the end date. Requires the issuer role.
 
-    An end in the past takes it back.
+    An end date in the past revokes the accreditation.
     """
     done = await client.accredit(session, prefix, maker, until)
     return Answer(
         {"prefix": prefix, "maker": maker.hex(), "until_ms": until, **committed(done)},
-        f"{maker.hex()} makes packs under {prefix} until {when(until)}",
+        f"{maker.hex()} is the manufacturer for {prefix} until {when(until)}",
     )
 
 
@@ -611,12 +632,14 @@ async def accredit(
 async def introduce(
     session: Session,
     chosen: Node,
-    gln: Annotated[str, argument("GLN", "The number of a firm or place, as in your documents.")],
+    gln: Annotated[
+        str, argument("GLN", "The Global Location Number of a company or site, as in your documents.")
+    ],
     who: WhoArgument,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Say which institution documents mean by a GLN. Makers' numbers are known by their company prefix."""
+    """Map a GLN in your documents to an institution. Manufacturers are recognised by their company prefix."""
     number = gs1_keys.number(gln.strip(), gs1_keys.GLN_DIGITS, "GLN")
     async with opened(chosen, book) as known:
         await known.introduce(number, who)
@@ -626,10 +649,10 @@ async def introduce(
 @app.command("clear", epilog=example("consilium supply clear --node demo/node-1"))
 @signed(by=anybody)
 async def clear(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
-    """Take lots out of the ledger's state that are in the institution's book, and past their last day."""
+    """Remove the expired lots in your local database from the ledger's state."""
     async with opened(chosen, book) as known:
         lots = await inventory.clear(session, known)
     return Answer(
         {"lots": [one.hex() for one in lots]},
-        f"Out of the ledger's state: {plural(len(lots), 'lot')}",
+        f"Removed from the ledger's state: {plural(len(lots), 'lot')}",
     )

@@ -1,4 +1,4 @@
-"""What the commands of supply have in common: the institution's book, and the codes that somebody scans."""
+"""Shared context of the supply commands: the institution's local database and the scanned codes."""
 
 from __future__ import annotations
 
@@ -29,62 +29,65 @@ from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
 
 SCANS_MAX: Final = 100_000
-"""Codes of one command."""
+"""The maximum number of codes in one command."""
 _ID: Final = re.compile(rf"(?=.*[a-f])[0-9a-f]{{{2 * ID_BYTES}}}")
-"""A lot's, on the ledger. Digits alone are a scan."""
+"""Matches a lot's ledger id. It needs a letter, because a string of digits is treated as a scan."""
 
 BookOption = Annotated[
     Path | None,
     option(
         "--book FILE",
-        "Where the institution keeps which packs it has.",
-        show_default=f"`{BOOK_FILE}` in the node's folder, else here",
+        "The institution's local inventory database.",
+        show_default=f"`{BOOK_FILE}` in the node's folder, or else in the current folder",
     ),
 ]
 CodesArgument = Annotated[
     list[str] | None,
     argument(
         "[CODE]...",
-        "Packs and cases: what a scanner sends, (01)…(21)…, or a GS1 Digital Link.",
-        show_default="scan or type them, one a line",
+        "Packs and cases, as scanner output, (01)…(21)… or GS1 Digital Links.",
+        show_default="scan or type them, one on each line",
     ),
 ]
 ByCountOption = Annotated[
     bool,
     option(
         "--scan-at-sale",
-        "Packs that are made are counted on their way, also in cases: only who sells one scans it.",
+        "Track new packs by quantity, even inside cases, and scan each one only when it is sold.",
     ),
 ]
 CountOption = Annotated[
-    int | None, option("--count N", "So many packs of a product or lot, where nobody scans each.", min=1)
+    int | None,
+    option(
+        "--count N", "The number of packs of a product or lot, if they are not scanned individually.", min=1
+    ),
 ]
-LotArgument = Annotated[
-    str, argument("LOT", "The code of a pack of it, (01)…(10)…, or its id on the ledger.")
-]
+LotArgument = Annotated[str, argument("LOT", "The lot: a pack's code, (01)…(10)…, or its ledger id.")]
 
 
 def scans(codes: CodesArgument = None) -> list[str]:
-    """What was typed, or is scanned now: one code a line, an empty line or the end of the input ends it. Raises Refused
-    `cli.bad_value`."""
+    """Return the codes from the arguments, or else read them from standard input until an empty line.
+
+    Raises Refused `cli.bad_value`.
+    """
     if codes:
         return codes
     if sys.stdin.isatty():
-        typer.echo("Scan the packs; an empty line ends it.", err=True)
+        typer.echo("Scan the packs. Enter an empty line to finish.", err=True)
     found = []
     for line in sys.stdin:
         if not line.strip():
             break
         found.append(line.rstrip("\r\n"))
         if len(found) > SCANS_MAX:
-            raise Refused("cli.bad_value", f"more than {SCANS_MAX} codes: hand them in as an EPCIS document")
+            raise Refused("cli.bad_value", f"more than {SCANS_MAX} codes: submit them as an EPCIS document")
     if not found:
         raise Refused("cli.bad_value", "no code was scanned or typed")
     return found
 
 
 def goods(codes: CodesArgument = None, count: CountOption = None) -> Named:
-    """The goods that somebody means."""
+    """Parse the goods that the command's codes and `--count` identify."""
     return typed_events.named(scans(codes), count)
 
 
@@ -92,23 +95,23 @@ def goods_or_all(
     codes: CodesArgument = None,
     count: CountOption = None,
     everything: Annotated[
-        bool, option("--all", "All that was sent here, without looking at it pack by pack.")
+        bool, option("--all", "Receive everything that was shipped to you, without scanning each pack.")
     ] = False,
 ) -> Named | None:
-    """The goods that somebody means; None for all that there are."""
+    """Parse the goods that the command identifies, or return None for `--all`."""
     return None if everything else goods(codes, count)
 
 
 @asynccontextmanager
 async def opened(chosen: Node, path: Path | None) -> AsyncIterator[Book]:
-    """The institution's book."""
+    """Open the institution's inventory database, creating it if needed."""
     async with Book(path or (folder_of(chosen) or Path()) / BOOK_FILE) as book:
         yield book
 
 
 @asynccontextmanager
 async def looked_into(chosen: Node, path: Path | None) -> AsyncIterator[Book | None]:
-    """The same for who only looks, and begins none where there is none."""
+    """Open the inventory database for a query, or yield None if the default file does not exist."""
     if path is None and not ((folder_of(chosen) or Path()) / BOOK_FILE).exists():
         yield None
         return
@@ -117,7 +120,7 @@ async def looked_into(chosen: Node, path: Path | None) -> AsyncIterator[Book | N
 
 
 def onlooker(node: Node) -> Signer:
-    """The institution of the node's folder: it asks whether it may hand a pack out itself. Else nobody."""
+    """Return the node's institution, so that its own packs verify as its own, or else an anonymous reader."""
     try:
         return Signer(node.institution())
     except Refused as refusal:
@@ -127,16 +130,14 @@ def onlooker(node: Node) -> Signer:
 
 
 async def record(session: Session, book: Book, *events: Reported) -> None:
-    """Record what happens now. Raises the first refusal. Where no answer came, it says how to find out."""
+    """Record events and raise the first error. If the outcome is unknown, the error says how to check it."""
     events = tuple([await _as_listed(session, book, one) for one in events])
     try:
         outcomes = await capture.Recorder(session, book).record(events)
     except Refused as refusal:
         if not (refusal.code.startswith("rpc.") or await book.waiting() or await book.letters()):
             raise
-        told = (
-            f"{refusal.words} It may have been recorded all the same: `consilium supply stock` says so later."
-        )
+        told = f"{refusal.words} It may still have been recorded: check later with `consilium supply stock`."
         raise Refused(refusal.code, told, refusal.entry) from None
     for one, outcome in zip(events, outcomes, strict=True):
         if outcome.refusal is not None:
@@ -145,14 +146,15 @@ async def record(session: Session, book: Book, *events: Reported) -> None:
 
 async def _as_listed(session: Session, book: Book, told: Reported) -> Reported:
     event = told.event
-    if isinstance(event, Commissioning | ErrorDeclaration):  # new packs are called as their maker says
+    # the manufacturer defines the serial numbers of new packs
+    if isinstance(event, Commissioning | ErrorDeclaration):
         return told
     items = await typed_events.as_listed(session, book, event.items)
     return told._replace(event=msgspec.structs.replace(event, items=items))
 
 
 async def _refuse(session: Session, book: Book, told: Reported, refusal: Refused) -> NoReturn:
-    """Raise it, for who typed or scanned a thing twice: the ledger speaks of copies and of others where it was them."""
+    """Raise a rejection, rewording it if the user scanned their own pack twice so that it does not suggest a copy."""
     is_own = refusal.detail == session.identity.hex()
     if not is_own and refusal.code != NOT_IN_SHIPMENT.code:
         raise refusal
@@ -161,7 +163,7 @@ async def _refuse(session: Session, book: Book, told: Reported, refusal: Refused
     here = [name for name, pack in known if pack.state == "held"]
     sold = [f"{name} was sold here on {day_of(pack.at_ms)}" for name, pack in known if pack.state == "sold"]
     if refusal.code == SOLD_ALREADY.code and sold:
-        hint = "Scanned twice, it counts once; `consilium supply reverse` takes a sale back."
+        hint = "A repeated scan counts only once. To undo the sale, use `consilium supply reverse`."
         raise SOLD_ALREADY(f"{sold[0]}. {hint}")
     if (
         refusal.code in (NOT_THE_HOLDER.code, NOT_IN_SHIPMENT.code)
@@ -173,9 +175,9 @@ async def _refuse(session: Session, book: Book, told: Reported, refusal: Refused
 
 
 async def lots_meant(session: Session, book: Book, text: str) -> list[bytes]:
-    """The lots that somebody names, as the ledger calls them: one number may stand for several.
+    """Resolve a code or id to the ledger ids of its lots. One lot number can correspond to several.
 
-    Raises Refused `supply.unknown`, and as `codes.scanned`.
+    Raises Refused `supply.unknown` and the errors of `codes.scanned`.
     """
     if _ID.fullmatch(text):
         return [bytes.fromhex(text)]
@@ -192,5 +194,5 @@ async def lots_meant(session: Session, book: Book, text: str) -> list[bytes]:
         if lot is not None:
             return [one.id for one in await book.ask(lambda file: whole_lot(file, lot))] or [lot]
     if not found:
-        raise UNKNOWN(f"{key} is not in this institution's book: give the code of a pack of it")
+        raise UNKNOWN(f"{key} is not in this institution's database: give the code of one of its packs")
     return [one.id for one in found]

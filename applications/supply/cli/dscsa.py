@@ -1,8 +1,7 @@
-"""Papers of the US Drug Supply Chain Security Act, from the institution's own book: what goes with a shipment, and the
-answer to who asks where a pack came from and went to.
+"""Documents for the US Drug Supply Chain Security Act (DSCSA): shipment statements and answers to tracing requests.
 
-Names and addresses are not in the book. They come from a table of the institution's: CSV, a line for each product (by
-GTIN) and for each institution (by its id).
+They are built from the local database, which has no names or addresses. Those come from a CSV table that the
+institution supplies, with a row for each product (by GTIN) and each institution (by id):
 
     code,name,strength,form,container,address
     09521001123457,Amoxicillin,500 mg,capsule,20 capsules,
@@ -41,22 +40,22 @@ STATEMENT: Final = (
     "did not knowingly provide false transaction information",
     "did not knowingly alter the transaction history",
 )
-"""What who transfers ownership states, in the order of section 581(27)."""
+"""The statements that a seller makes when it transfers ownership, in the order of section 581(27)."""
 _US: Final = "003"
-"""A GTIN that begins so has a National Drug Code in it."""
+"""The prefix of a GTIN that embeds a National Drug Code."""
 
 Table = Mapping[str, Mapping[str, str]]
 
 
 class Paper(NamedTuple):
-    """What is written, and what the law asks for that the table does not have."""
+    """A DSCSA document, and the legally required details that are missing from the names table."""
 
     value: dict[str, Any]
     missing: Sequence[str]
 
 
 def read_table(path: Path | None) -> Table:
-    """Products and institutions by their codes. Raises Refused `cli.bad_value`, `cli.unreadable`."""
+    """Read the table of products and institutions, keyed by code. Raises Refused `cli.bad_value`, `cli.unreadable`."""
     if path is None:
         return {}
     try:
@@ -65,22 +64,25 @@ def read_table(path: Path | None) -> Table:
     except ValueError as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
     if rows and not {"code", "name"} <= rows[0].keys():
-        raise Refused("cli.bad_value", f"{path}: the first line must say code,name and what else is known")
+        raise Refused("cli.bad_value", f"{path}: the header row must include code and name")
     return {_code(row["code"]): row for row in rows}
 
 
 async def statement(book: Book, me: bytes, shipment: bytes, table: Table) -> Paper:
-    """What goes with a shipment. Raises Refused `cli.bad_value` where it is not one of this institution's."""
+    """Build a shipment's transaction information and statement.
+
+    Raises Refused `cli.bad_value` if this institution did not send it.
+    """
     found = await book.ask(lambda file: _written(file, me, trades.of_shipment(file, shipment), table))
     if not found or not found[0]["sent"]:
-        raise Refused("cli.bad_value", f"{shipment.hex()}: nothing left from here with such a shipment")
+        raise Refused("cli.bad_value", f"{shipment.hex()}: this institution did not send such a shipment")
     said = {"by": found[0]["from"], "states_that_it": list(STATEMENT)}
     value = {"shipment": shipment.hex(), "transaction_information": found, "transaction_statement": said}
     return Paper(value, _missing(found))
 
 
 async def traced(book: Book, me: bytes, asked: gs1_keys.Key, table: Table) -> Paper:
-    """All transactions of a pack or a lot that this institution took part in, and whom to tell where it is suspect."""
+    """Build a tracing response: this institution's transactions for a pack or lot, and the partners to notify."""
 
     def look(file: sqlite3.Connection) -> list[dict[str, Any]]:
         return _written(file, me, list(_trades(file, asked)), table)
@@ -113,7 +115,7 @@ def _trades(file: sqlite3.Connection, asked: gs1_keys.Key) -> Iterable[Trade]:
 def _written(
     file: sqlite3.Connection, me: bytes, found: Sequence[Trade], table: Table
 ) -> list[dict[str, Any]]:
-    """Transaction information, a shipment's lot at a time."""
+    """Build the transaction information, with one entry for each lot in each shipment."""
     parts: dict[tuple[bytes, bytes], list[Trade]] = defaultdict(list)
     for one in found:
         parts[one.shipment, one.lot].append(one)
@@ -144,7 +146,7 @@ def _written(
 
 
 def ndc_of(gtin: str) -> str | None:
-    """The ten digits of the National Drug Code in a GTIN; None where it has none."""
+    """Return the ten-digit National Drug Code in a GTIN, or None if it has none."""
     return gtin[3:13] if gtin.startswith(_US) else None
 
 
@@ -165,13 +167,13 @@ def _known(table: Table, code: str, names: Sequence[str]) -> dict[str, str | Non
 
 
 def _code(text: str) -> str:
-    """A GTIN or an id as it is compared: spreadsheets lose zeros."""
+    """Normalise a GTIN or id for comparison, because spreadsheets drop leading zeros."""
     text = text.strip().lower()
     return text.lstrip("0") if text.isdigit() else text
 
 
 def _missing(found: Sequence[Mapping[str, Any]]) -> list[str]:
-    """What the table should have said, code by code."""
+    """List the columns that the names table lacks for each code."""
     absent: dict[str, list[str]] = {}
     for one in found:
         for known in (one["product"], one["from"], one["to"]):

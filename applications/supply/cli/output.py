@@ -1,4 +1,4 @@
-"""What commands of supply say: first what somebody at a counter needs, then what is known."""
+"""Text and JSON output of the supply commands. The verdict that a dispenser needs comes first, then the details."""
 
 from __future__ import annotations
 
@@ -26,48 +26,52 @@ from consilium.ledger.api import Refused
 
 SHELF: Final[tuple[State, ...]] = ("held", "aside", "suspect")
 PICTURES_MAX: Final = 3
-"""So many notes are shown as QR codes; more are too long for a screen."""
+"""The maximum number of pack receipts that are shown as QR codes. More would not fit on a screen."""
 _STATES: Final = {
     "destroyed": "destroyed by",
     "held": "with",
-    "loose": "in trade, counted and not scanned",
-    "sent": "on its way, with shipment",
+    "loose": "in circulation, tracked by quantity",
+    "sent": "in transit in shipment",
     "sold": "sold by",
     "stolen": "reported stolen by",
-    "suspect": "held back by",
+    "suspect": "quarantined by",
     "used": "used up by",
-    "void": "never made, says",
+    "void": "declared never made by",
 }
 
 
 def sentence(found: Verdict) -> str:
-    """The answer for who has the pack in hand."""
+    """Return the verification verdict as a sentence for the person who holds the pack."""
     if found.against is None:
         if found.place is None:
             return (
-                "Yes: its lot is neither recalled nor past its last day. "
-                "Without a serial number nobody can tell it from a copy."
+                "Yes: its lot is neither recalled nor expired. Without a serial number, it cannot be "
+                "distinguished from a copy."
             )
         if found.known is not None and found.known.outside:
             return (
-                "Yes: nobody in this network sold it before. Its maker is no member, so nobody here can say whether "
-                "it is genuine."
+                "Yes: it has not been sold in this network before. Its manufacturer is not a member, so its "
+                "authenticity cannot be checked."
             )
-        where = "" if found.source == "book" else " Your own book does not have it: its maker's list does."
+        where = (
+            ""
+            if found.source == "book"
+            else " It is in the manufacturer's list, but not in your own database."
+        )
         return f"Yes: it is genuine, and was not sold before.{where}"
     entry = found.against.entry
     return f"No. {entry.cause} {entry.remedy}"
 
 
 def unreadable(code: str, refusal: Refused) -> Answer:
-    """A code that says nothing, among others."""
+    """Format the result for an unreadable code in a series of scans."""
     says = f"This code cannot be read: {refusal.words.rstrip('.')}. {refusal.entry.remedy}"
     told = {"code": code, "may_be_handed_out": False, "because": refusal.code, "says": says}
     return Answer(told, says, ExitStatus.REFUSED)
 
 
 def value(code: str, found: Verdict) -> dict[str, Any]:
-    """A verdict for programs."""
+    """Return a verification verdict as JSON fields."""
     against, party, known = found.against, found.party, found.known
     return {
         "code": code,
@@ -88,12 +92,13 @@ def value(code: str, found: Verdict) -> dict[str, Any]:
 
 
 def shown(found: Verdict, reader: bytes = b"") -> RenderableType:
-    """The sentence, and what is behind it. `reader` is the institution that asks."""
+    """Format a verdict with its supporting details. `reader` is the institution that asked."""
     rows: list[tuple[str, object]] = [("pack", _printed(found.key))]
     if found.number:
         rows.append(("lot", found.number))
-    if found.last_day is not None and not (found.known and found.known.outside):  # nobody said it
-        rows.append(("last day", found.last_day))
+    # an outside lot has only a placeholder expiry
+    if found.last_day is not None and not (found.known and found.known.outside):
+        rows.append(("expiry", found.last_day))
     if found.known is not None:
         made = "brought in by" if found.known.outside else "made by"
         rows.append((made, found.known.maker.hex()))
@@ -112,22 +117,24 @@ def shown(found: Verdict, reader: bytes = b"") -> RenderableType:
 
 
 def sold(goods: typed_events.Named, notes: Sequence[Note]) -> Answer:
-    """What whoever gets the goods is told."""
-    parts: list[RenderableType] = [f"Sold: {called(goods)}. Whoever gets them keeps this, for recalls:"]
+    """Format a sale with the pack receipts for the recipient."""
+    parts: list[RenderableType] = [
+        f"Sold: {called(goods)}. Give the recipient this receipt, to check for recalls:"
+    ]
     for one in notes:
         parts += [qr.shown(str(one)), str(one)] if len(notes) <= PICTURES_MAX else [str(one)]
     return Answer({**goods_value(goods), "notes": [str(one) for one in notes]}, Group(*parts))
 
 
 def called(goods: typed_events.Named) -> str:
-    """So many packs and cases."""
+    """Describe goods as a number of packs and cases."""
     cases = sum(not isinstance(one, gs1_keys.Pack) for one in goods.items)
     packs = len(goods.items) - cases + sum(one.count or 0 for one in goods.amounts)
     return " and ".join(plural(n, thing) for n, thing in ((packs, "pack"), (cases, "case")) if n)
 
 
 def goods_value(goods: typed_events.Named) -> dict[str, Any]:
-    """For programs."""
+    """Return goods as JSON fields."""
     return {
         "items": [str(one) for one in goods.items],
         "amounts": [{"of": str(one.of), "count": one.count} for one in goods.amounts],
@@ -135,7 +142,7 @@ def goods_value(goods: typed_events.Named) -> dict[str, Any]:
 
 
 def day_of(time_ms: int) -> str:
-    """A day as people and programs write it."""
+    """Return the UTC date of a timestamp in ISO 8601 format."""
     return datetime.fromtimestamp(time_ms / 1000, UTC).date().isoformat()
 
 
@@ -148,7 +155,7 @@ def _printed(key: gs1_keys.Key) -> str:
 
 
 def mine(own: Sequence[Note], found: Sequence[tuple[Note, contract.Recalled]]) -> Answer:
-    """What a patient is told of their packs."""
+    """Format the result of a patient's recall check."""
     value = [
         {
             "pack": one.code,
@@ -179,7 +186,7 @@ def mine(own: Sequence[Note], found: Sequence[tuple[Note, contract.Recalled]]) -
 
 
 def stock(found: Sequence[Row]) -> Answer:
-    """What is in the book."""
+    """Format the stock of each lot in the local database."""
     value = [{"lot_id": one.lot.id.hex(), **_lot(one.lot), **one.packs} for one in found]
     named: tuple[State, ...] = ("held", "coming", "sent", "sold")
     rows = [
@@ -192,12 +199,12 @@ def stock(found: Sequence[Row]) -> Answer:
         )
         for one in found
     ]
-    columns = ("product", "lot", "last day", "here", "coming", "sent", "sold", "else")
+    columns = ("product", "lot", "expiry", "here", "coming", "sent", "sold", "else")
     return Answer(value, table(plural(len(found), "lot"), columns, rows))
 
 
 def incoming(found: Sequence[Coming]) -> Answer:
-    """What is on its way to here."""
+    """Format the incoming shipments."""
     value = [
         {
             "shipment": one.id.hex(),
@@ -211,18 +218,18 @@ def incoming(found: Sequence[Coming]) -> Answer:
     rows = [
         (
             one.sender.hex(),
-            called(one.goods) or "its list cannot be read",
+            called(one.goods) or "its packing list cannot be read",
             one.packs,
             "yes" if one.is_return else "",
         )
         for one in found
     ]
-    columns = ("from", "what arrives", "packs in all", "returned")
-    return Answer(value, table(f"{plural(len(found), 'shipment')} on the way to here", columns, rows))
+    columns = ("from", "contents", "total packs", "returned")
+    return Answer(value, table(f"{plural(len(found), 'shipment')} incoming", columns, rows))
 
 
 def captured(found: Mapping[Path, Sequence[Outcome]]) -> Answer:
-    """What became of the events of documents. One that was refused ends the command with its status."""
+    """Format the outcomes of captured events. The exit status is non-zero if any was rejected."""
     value = [
         {
             "file": str(path),
@@ -243,7 +250,7 @@ def captured(found: Mapping[Path, Sequence[Outcome]]) -> Answer:
     ]
     known = sum(one.is_known for outcomes in found.values() for one in outcomes)
     told = f"{plural(len(value) - len(bad), 'event')} recorded" + (
-        f", {known} of them known before" if known else ""
+        f", {known} of them already known" if known else ""
     )
     if not bad:
         return Answer(value, told)
@@ -259,7 +266,7 @@ def _kind(one: Outcome) -> str:
 
 
 def recalls(found: Sequence[Found]) -> Answer:
-    """Recalled lots that are or were here."""
+    """Format the recalled lots that this institution holds or has sold."""
     value = [
         {
             "lot_id": one.row.lot.id.hex(),
@@ -284,12 +291,12 @@ def recalls(found: Sequence[Found]) -> Answer:
     ]
     columns = ("product", "lot", "recalled on", "take off the shelf", "sold here", "reaches")
     return Answer(
-        value, table(f"Recalled, and here or sold here: {plural(len(found), 'lot')}", columns, rows)
+        value, table(f"Recalled lots in stock or sold here: {plural(len(found), 'lot')}", columns, rows)
     )
 
 
 def standing(found: Sequence[Standing]) -> Answer:
-    """How far recalls have come."""
+    """Format the progress of recalls: each holder's packs and response."""
     value = [
         {
             "lot_id": one.lot.hex(),
@@ -322,8 +329,8 @@ def standing(found: Sequence[Standing]) -> Answer:
         for holder in one.holders
     ]
     silent = sum(len(one.silent) for one in found)
-    columns = ("who", "has", "sold", "set aside", "heard of", "answered")
-    told = f"{silent} of {len(rows)} have not answered" if silent else "Nobody is left to answer"
+    columns = ("who", "has", "sold", "set aside", "accounted for", "answered")
+    told = f"{silent} of {len(rows)} have not answered" if silent else "No responses are outstanding"
     return Answer(value, table(told, columns, rows))
 
 
@@ -334,25 +341,25 @@ def _answered(recall: Standing, holder: Holder) -> str:
 
 
 def answered(said: Sequence[tuple[Lot, int, int]]) -> Answer:
-    """What this institution answered."""
+    """Format this institution's responses to recalls."""
     value = [
         {"lot_id": lot.id.hex(), **_lot(lot), "aside": aside, "heard": heard} for lot, aside, heard in said
     ]
     if not said:
-        return Answer(value, "No recalled lot is or was here.")
+        return Answer(value, "This institution has never held a recalled lot.")
     lines = [
-        f"lot {lot.lot} of {lot.gtin}: {aside} set aside, {heard} heard of" for lot, aside, heard in said
+        f"lot {lot.lot} of {lot.gtin}: {aside} set aside, {heard} accounted for" for lot, aside, heard in said
     ]
     return Answer(value, "\n".join(lines))
 
 
 def aside_of(row: Row) -> int:
-    """So many packs are to be taken off the shelf."""
+    """Return the number of a recalled lot's packs that must be taken off the shelf."""
     return sum(row.packs.get(state, 0) for state in SHELF)
 
 
 def last_day(until_ms: int) -> str:
-    """The day that ends then."""
+    """Return the expiry date of a lot that expires at `until_ms`."""
     return day_of(until_ms - 1)
 
 

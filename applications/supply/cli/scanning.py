@@ -1,4 +1,4 @@
-"""Verifying scan after scan: each is answered at once, whatever was wrong with the one before it."""
+"""Verify a series of scans. Each is answered immediately, even if the previous one failed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from consilium.ledger.api import Refused
 
 
 async def one(session: Session, book: Book | None, code: str) -> Answer:
-    """What is so with a pack, and all that is known of it. Raises Refused `supply.*` where the code cannot be read."""
+    """Verify one pack and format the details. Raises Refused `supply.*` if the code cannot be read."""
     began_s = stopwatch_s()
     found = await verify(session, book, scanned(code))
     value = {**output.value(code, found), "took_ms": round(1000 * (stopwatch_s() - began_s), 1)}
@@ -27,8 +27,7 @@ async def one(session: Session, book: Book | None, code: str) -> Answer:
 
 
 async def many(session: Session, book: Book | None, report: Report, codes: Sequence[str] | None) -> Answer:
-    """The same of several, or of each scan until an empty line. People see a sentence for each, and more where it says
-    no."""
+    """Verify several codes, or each scan until an empty line. Print a sentence for each, and details for failures."""
     values: list[dict[str, Any]] = []
     async for code in _scans(codes):
         try:
@@ -51,12 +50,12 @@ def _status(is_fine: bool) -> ExitStatus:
 
 
 async def _scans(codes: Sequence[str] | None) -> AsyncIterator[str]:
-    """The codes that were given, or a line for each scan until an empty one."""
+    """Yield the given codes, or else each line of standard input until an empty one."""
     if codes:
         for code in codes:
             yield code
         return
     if sys.stdin.isatty():
-        typer.echo("Scan a pack; an empty line ends it.", err=True)
+        typer.echo("Scan a pack. Enter an empty line to finish.", err=True)
     while (line := await asyncio.to_thread(sys.stdin.readline)).strip():
         yield line.rstrip("\r\n")

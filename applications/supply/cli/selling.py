@@ -1,4 +1,4 @@
-"""Handing packs out: what whoever gets them keeps, and the sale itself, by itself or beside another act."""
+"""Prepare the recipient's pack receipts and record a sale, alone or in one transaction with another operation."""
 
 from __future__ import annotations
 
@@ -17,20 +17,23 @@ from consilium.client import Session
 
 @dataclass(frozen=True, slots=True)
 class Sale:
-    """Packs that are about to be handed out, and the notes of them."""
+    """Packs that are about to be dispensed, with their receipts."""
 
     book: Book
     goods: Named
     notes: list[Note]
 
     async def sell(self, session: Session) -> None:
-        """Record it. Raises Refused `supply.*` where one of them must not be handed out: then none is sold."""
+        """Record the sale. Raises Refused `supply.*`, and sells nothing, if any pack must not be dispensed."""
         await context.record(session, self.book, told(Dispensing, self.goods, session.clock_ms))
 
 
 async def prepared(session: Session, book: Book, goods: Named) -> Sale:
-    """What whoever gets these goods is to keep. Nothing is sold yet. Raises Refused `supply.expired` where a code says
-    so: of packs from outside, the ledger does not know their last day."""
+    """Prepare a sale and its receipts without recording it.
+
+    Raises Refused `supply.expired` if a scanned expiry date has passed. The ledger does not know the expiry of
+    packs from outside the network.
+    """
     day = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
     if goods.first_over is not None and goods.first_over < day:
         raise contract.EXPIRED(f"its code says {goods.first_over}")

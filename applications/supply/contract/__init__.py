@@ -1,15 +1,15 @@
-"""Packs of medicines and devices, from their maker to who sells them: each is sold once, and a recall stops them all.
+"""Track and trace: each pack of a medicine or device is sold only once, and a recall blocks every pack of a lot.
 
-A *lot* is what a maker made at one time. Its packs are numbered, and the chain knows of each number who has it
-(`packs`). Which medicine a lot is of, and which serial number belongs to which pack, stands in sealed lists off the
-chain: a *page* for whoever has a pack in hand, and the text that travels with each *shipment*. A hand-over takes both
-sides: what was sent is the sender's until the receiver takes it. Cases and pallets are known to who packs and unpacks
-them; here packs move, whatever they are in.
+A *lot* is one production batch. Its packs are numbered, and the chain records who holds each number (`packs`). The
+product and the serial numbers are in encrypted off-chain lists: a *page*, which anyone who has a pack can read, and
+the packing list of each *shipment*. A transfer needs both parties, so shipped goods belong to the sender until they
+are received. Only the parties that pack and unpack know about cases and pallets. The ledger moves packs regardless
+of their containers.
 
-A lot says how its packs are told apart: each at every step (`packs`), only when it is sold, and by count until then
-(`sales`), or never (`never`).
+A lot has one of three tracking modes: each pack at every step (`packs`), by quantity until each is scanned at sale
+(`sales`), or only by quantity (`never`).
 
-No patient is here, and nothing that stands for one.
+The contract stores no patient data or pseudonyms.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from consilium.contracts.api import (
 from consilium.ledger.api import OperationContext, StateReader, codec
 
 PREFIX_DIGITS: Final = 12
-"""The longest company prefix; shorter ones are filled up with spaces in state's keys."""
+"""The length of the longest company prefix. Shorter ones are padded with spaces in state keys."""
 PREFIX_DIGITS_MIN: Final = 4
 LIFETIME_MS_MAX: Final = 40 * 366 * DAY_MS
 REVERSED_WITHIN_DAYS: Final = 10
@@ -54,18 +54,18 @@ GOODS_MAX: Final = 64
 SPANS_MAX: Final = 2_048
 MADE_OF_MAX: Final = 16
 RECALLS_MAX: Final = 256
-"""Of one month."""
+"""The maximum number of recalls in one month."""
 RECALLS_OF_MAKERS_MAX: Final = 192
-"""So many of these at most by makers, who are many: an authority always has room for its own."""
+"""How many of a month's recalls manufacturers can use, so that a regulator always has room for its own."""
 ON_THEIR_WAY_MS: Final = 90 * DAY_MS
-"""So long goods may travel at least, even those that go back because their last day is over."""
+"""The minimum lifetime of a shipment, which also applies to returns of expired goods."""
 CLEARED_CHUNKS: Final = 512
 NO_PREFIX: Final = b" " * PREFIX_DIGITS
 
-LOT: Final = fields.Why("a random id: who has the lot's list knows which medicine it is")
-LAST_DAY: Final = fields.Why("nobody sells a pack after its last day")
-PREFIX: Final = fields.Why("which company prefix an institution makes packs under: it stands on every pack")
-NOTICE: Final = fields.Why("a published document: everybody must find out why a lot is recalled")
+LOT: Final = fields.Why("a random id: only holders of the lot's list know which product it is")
+LAST_DAY: Final = fields.Why("a pack cannot be sold after its expiry date")
+PREFIX: Final = fields.Why("a manufacturer's company prefix, which is printed on every pack")
+NOTICE: Final = fields.Why("a published document: the reason for a recall must be public")
 
 Lots = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=MADE_OF_MAX), LOT]
 Prefix = Annotated[
@@ -76,13 +76,13 @@ Lost = Literal["destroyed", "used", "void"]
 Stopped = Literal["stolen", "suspect"]
 Mistaken = Literal["destroyed", "used"]
 Resumed = Literal["destroyed", "stolen", "suspect", "used"]
-"""What was said of packs that are still there."""
+"""The states from which packs can be returned to stock."""
 Reach = Literal["patients", "pharmacies"]
 Some = Annotated[int, msgspec.Meta(ge=0, le=PACKS_MAX), fields.COUNT]
 
 
 class Goods(codec.Wire, frozen=True):
-    """Packs of a lot. `places` are empty where they are not told apart."""
+    """Some packs of one lot. `places` lists their numbers, and is empty if they are tracked by quantity."""
 
     lot: Annotated[codec.Bytes16, LOT]
     count: packs.Amount
@@ -92,12 +92,15 @@ class Goods(codec.Wire, frozen=True):
 AllGoods = Annotated[list[Goods], msgspec.Meta(min_length=1, max_length=GOODS_MAX), fields.PARTS]
 
 
-# --- bodies ---------------------------------------------------------------------------------------------------------
+# --- operation bodies -------------------------------------------------------------------------------------------------
 
 
 class Accredit(codec.Wire, frozen=True):
-    """`supply.accredit`: by an institution with the role `issuer`, that another makes packs under a company prefix;
-    said again, with a new end. An end that is over takes it back. While it holds, no other issuer changes it."""
+    """`supply.accredit`: an institution with the `issuer` role accredits a manufacturer for a company prefix.
+
+    Repeating it changes the end, and an end in the past revokes it. No other issuer can change an accreditation
+    while it is valid.
+    """
 
     prefix: Prefix
     subject: fields.Who
@@ -105,9 +108,12 @@ class Accredit(codec.Wire, frozen=True):
 
 
 class Make(codec.Wire, frozen=True):
-    """`supply.make`: by who makes packs under the prefix; without one, by any institution, of packs that come from
-    outside of the network. `first` is how many the lot had before: so nothing is made twice. `until_ms` is midnight
-    after the lot's last day. A recall of a lot that it is `made_of` stops it too."""
+    """`supply.make`: the prefix's manufacturer commissions packs.
+
+    Without a prefix, any institution registers packs from outside the network. `first` is the lot's previous size,
+    which prevents duplicates. `until_ms` is midnight after the expiry date. A recall of any lot in `made_of` also
+    blocks this one.
+    """
 
     lot: Annotated[codec.Bytes16, LOT]
     first: Some
@@ -119,8 +125,10 @@ class Make(codec.Wire, frozen=True):
 
 
 class Describe(codec.Wire, frozen=True):
-    """`supply.describe`: by a maker, a page of a sealed list of packs. Whoever has a pack in hand finds `page` and
-    `key`."""
+    """`supply.describe`: a manufacturer registers a page of its encrypted serial number list.
+
+    Anyone who has one of its packs can derive `page` and `key`.
+    """
 
     page: fields.Id
     key: fields.SigningKey
@@ -129,8 +137,10 @@ class Describe(codec.Wire, frozen=True):
 
 
 class Send(codec.Wire, frozen=True):
-    """`supply.send`: by who has the goods, to another institution; `back`, where they return. `text` is the digest of
-    the sealed list of what is in which case."""
+    """`supply.send`: the holder ships goods to another institution.
+
+    `back` marks a return, and `text` is the digest of the encrypted packing list.
+    """
 
     shipment: fields.Id
     to: fields.Who
@@ -140,58 +150,62 @@ class Send(codec.Wire, frozen=True):
 
 
 class Receive(codec.Wire, frozen=True):
-    """`supply.receive`: by whom a shipment is for, of what arrived. The rest stays with the sender, on its way."""
+    """`supply.receive`: the addressee receives the goods that have arrived. The rest stays in transit."""
 
     shipment: fields.Id
     goods: AllGoods
 
 
 class CallOff(codec.Wire, frozen=True):
-    """`supply.call_off`: by the sender, of what the receiver has not taken."""
+    """`supply.call_off`: the sender cancels the shipment of goods that have not been received."""
 
     shipment: fields.Id
     goods: AllGoods
 
 
 class Sell(codec.Wire, frozen=True):
-    """`supply.sell`: by who has them, to somebody who uses them; `places` are needed unless they are never told
-    apart."""
+    """`supply.sell`: the holder sells packs to an end user. `places` is required unless the lot's mode is `never`."""
 
     goods: AllGoods
 
 
 class Reverse(codec.Wire, frozen=True):
-    """`supply.reverse`: by who sold them, within ten days: they never left the counter. The ledger knows the day on
-    which an institution last sold packs that stand beside each other in the list; its client knows each pack's."""
+    """`supply.reverse`: the seller reverses a sale within ten days because the packs never left.
+
+    The ledger knows only the day of the institution's last sale among neighbouring packs. The client knows the day
+    for each pack.
+    """
 
     goods: AllGoods
 
 
 class Remove(codec.Wire, frozen=True):
-    """`supply.remove`: by who has them: destroyed, used up, or never made (`void`)."""
+    """`supply.remove`: the holder decommissions packs as destroyed, used up, or never made (`void`)."""
 
     goods: AllGoods
     why: Annotated[Lost, fields.CLOSED]
 
 
 class Stop(codec.Wire, frozen=True):
-    """`supply.stop`: by who has them, of packs that were stolen or look wrong. Nobody sells or sends them."""
+    """`supply.stop`: the holder blocks stolen or suspect packs, so that they cannot be sold or shipped."""
 
     goods: AllGoods
     why: Annotated[Stopped, fields.CLOSED]
 
 
 class Resume(codec.Wire, frozen=True):
-    """`supply.resume`: by who stopped them, or took them out of trade by mistake: they were found, are right, or were
-    never destroyed or used up."""
+    """`supply.resume`: the institution that blocked or wrongly decommissioned packs returns them to stock."""
 
     goods: AllGoods
     why: Annotated[Resumed, fields.CLOSED]
 
 
 class Recall(codec.Wire, frozen=True):
-    """`supply.recall`: by the lot's maker, or by an institution with the role `issuer`. From this block on nobody sells
-    it, and it travels back alone. `notice` is a published document that says why."""
+    """`supply.recall`: the lot's manufacturer or an institution with the `issuer` role recalls it.
+
+    From this block on, it cannot be sold and can be shipped only as a return. `notice` is a published document that
+    gives the reason.
+    """
 
     lot: Annotated[codec.Bytes16, LOT]
     reach: Annotated[Reach, fields.CLOSED]
@@ -199,14 +213,15 @@ class Recall(codec.Wire, frozen=True):
 
 
 class Lift(codec.Wire, frozen=True):
-    """`supply.lift`: by who recalled the lot: it was a mistake."""
+    """`supply.lift`: the institution that recalled a lot withdraws the recall."""
 
     lot: Annotated[codec.Bytes16, LOT]
 
 
 class Answer(codec.Wire, frozen=True):
-    """`supply.answer`: by an institution that has or had some of a recalled lot: how many packs it set aside, and how
-    many of those that it sold it has heard of. Said again, it takes the place of what was said before."""
+    """`supply.answer`: a current or former holder responds to a recall with the number of packs that it quarantined
+    and of sold packs that it has accounted for. A new response replaces the previous one.
+    """
 
     lot: Annotated[codec.Bytes16, LOT]
     aside: Some
@@ -214,8 +229,10 @@ class Answer(codec.Wire, frozen=True):
 
 
 class Clear(codec.Wire, frozen=True):
-    """`supply.clear`: by anybody, of lots, pages and shipments after their last day; of a large lot some ten thousand
-    packs at a time. Others are left alone, and a recall stays."""
+    """`supply.clear`: any member removes expired lots, pages and shipments.
+
+    A large lot takes several operations. Unexpired items are skipped, and recalls are kept.
+    """
 
     lots: Lots
     pages: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=MADE_OF_MAX), fields.ID]
@@ -226,7 +243,7 @@ class Clear(codec.Wire, frozen=True):
 
 
 class Maker(codec.Wire, frozen=True):
-    """Who makes packs under a company prefix, by whose word. The prefix is the key."""
+    """A manufacturer's accreditation and its issuer, keyed by company prefix."""
 
     maker: fields.Who
     issuer: fields.Who
@@ -234,7 +251,7 @@ class Maker(codec.Wire, frozen=True):
 
 
 class Recalled(codec.Wire, frozen=True):
-    """That a lot is recalled, since when, and how far it reaches."""
+    """A lot's recall: who issued it and when, how far it extends, and its notice."""
 
     by: fields.Who
     since_ms: fields.Time
@@ -243,8 +260,10 @@ class Recalled(codec.Wire, frozen=True):
 
 
 class Lot(codec.Wire, frozen=True):
-    """A lot. `made` packs are numbered from 0; of these, `cleared` are gone after its last day. One that is recalled
-    stays when all are gone: it stops what was made of it, which may be good for longer."""
+    """A lot. Its `made` packs are numbered from 0, and `cleared` of them have been removed after expiry.
+
+    A recalled lot stays after all of its packs are removed, because it blocks derived lots that may expire later.
+    """
 
     maker: fields.Who
     outside: Annotated[bool, fields.CLOSED]
@@ -257,7 +276,7 @@ class Lot(codec.Wire, frozen=True):
 
 
 class Page(codec.Wire, frozen=True):
-    """A page of a maker's list. `key` reads it."""
+    """A page of a manufacturer's serial number list. `key` authorises fetching it."""
 
     maker: fields.Who
     key: fields.SigningKey
@@ -266,7 +285,10 @@ class Page(codec.Wire, frozen=True):
 
 
 class Shipment(codec.Wire, frozen=True):
-    """Goods on their way: so many that nobody has taken yet, until the last day of all, or `ON_THEIR_WAY_MS`."""
+    """A shipment with `left` packs not yet received.
+
+    It lasts until its last lot expires, or at least `ON_THEIR_WAY_MS`.
+    """
 
     sender: fields.Who
     to: fields.Who
@@ -277,7 +299,7 @@ class Shipment(codec.Wire, frozen=True):
 
 
 class Recalls(codec.Wire, frozen=True):
-    """The lots that were recalled in a month: whoever has a note of a pack compares it by itself."""
+    """The lots that were recalled in one month. Patients compare their pack receipts with this list locally."""
 
     lots: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=RECALLS_MAX), LOT]
 
@@ -290,99 +312,111 @@ class Moved(codec.Wire, frozen=True):
 
 
 class RecallChanged(codec.Wire, frozen=True):
-    """The data of `supply.recalled`: since when, or None where it was lifted."""
+    """The data of `supply.recalled`. `since_ms` is None if the recall was withdrawn."""
 
     lot: Annotated[codec.Bytes16, LOT]
     since_ms: fields.Time | None
 
 
-# --- refusals -------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 ACCREDITED_BY_ANOTHER: Final = Refusal(
     "supply.accredited_by_another",
-    "Another issuer says already who makes packs under this company prefix.",
-    "Ask that issuer, or wait until its word ends.",
+    "Another issuer has already accredited a manufacturer for this company prefix.",
+    "Ask that issuer to change it, or wait until the accreditation expires.",
 )
 BAD_PERIOD: Final = Refusal(
     "supply.bad_period",
-    "The last day is over, lies too far ahead, or is not the lot's.",
-    "Compare the expiry date on the pack.",
+    "The expiry date has passed, is too far ahead, or differs from the lot's.",
+    "Check the expiry date on the pack.",
 )
-EXPIRED: Final = Refusal("supply.expired", "Its last day is over.", "Destroy it, or send it back.")
+EXPIRED: Final = Refusal(
+    "supply.expired", "The pack has expired.", "Destroy it, or return it to the supplier."
+)
 MADE_ALREADY: Final = Refusal(
     "supply.made_already",
-    "The lot has more packs than the sender knows of, or is another's.",
-    "Look at the lot again: it may have been made by this very act.",
+    "The lot already has more packs than the sender expected, or it belongs to another manufacturer.",
+    "Check the lot: an earlier attempt may already have commissioned these packs.",
 )
 NOT_ACCREDITED: Final = Refusal(
     "supply.not_accredited",
-    "No issuer says that this institution makes packs under this company prefix, or not any more.",
-    "Ask an institution with the role issuer (`consilium supply accredit`).",
+    "This institution has no valid accreditation as the manufacturer for this company prefix.",
+    "Ask an institution with the issuer role to run `consilium supply accredit`.",
 )
 NOT_AN_INSTITUTION: Final = Refusal(
     "supply.not_an_institution",
-    "Packs are traded between institutions that are members.",
-    "Name an institution of the network that is active.",
+    "Packs can be traded only between member institutions.",
+    "Choose an active institution in the network.",
 )
 NOT_IN_SHIPMENT: Final = Refusal(
     "supply.not_in_shipment",
-    "The shipment has no such pack, is not for this institution, or was called off.",
-    "Keep apart what nobody announced, and ask the sender.",
+    "The pack is not in this shipment, or the shipment is for another institution or was cancelled.",
+    "Quarantine any unexpected packs, and contact the sender.",
 )
-NOT_RECALLED: Final = Refusal("supply.not_recalled", "The lot is not recalled.", "Nothing to do.")
+NOT_RECALLED: Final = Refusal("supply.not_recalled", "The lot is not recalled.", "No action is needed.")
 NOT_THE_HOLDER: Final = Refusal(
     "supply.not_the_holder",
-    "Another institution has this pack, by all that is known.",
-    "Keep it apart: it may be a copy. Ask who sent it, and its maker.",
+    "According to the ledger, another institution holds this pack.",
+    "Quarantine it, because it may be a copy. Contact its sender and its manufacturer.",
 )
 NOT_THE_MAKER: Final = Refusal(
     "supply.not_the_maker",
-    "The lot is another's.",
-    "Only its maker, or an institution with the role issuer, recalls it.",
+    "The lot or its recall belongs to another institution.",
+    "Only the lot's manufacturer or an issuer can recall it, and only the author of a recall can withdraw "
+    "it.",
 )
 NOTHING_TO_CLEAR: Final = Refusal(
-    "supply.nothing_to_clear", "None of them is past its last day.", "Wait until it is."
+    "supply.nothing_to_clear",
+    "None of these lots, pages or shipments has expired.",
+    "Try again after they expire.",
 )
 ON_ITS_WAY: Final = Refusal(
     "supply.on_its_way",
-    "The pack is on its way, and nobody has received it yet.",
-    "Receive it first if it was sent to you. Else its sender calls it off.",
+    "The pack is in transit and has not been received yet.",
+    "If it was shipped to you, receive it first. Otherwise the sender must cancel the shipment.",
 )
 RECALLED: Final = Refusal(
-    "supply.recalled", "Its lot is recalled.", "Set it aside, answer the recall, and send it back."
+    "supply.recalled", "The pack's lot is recalled.", "Quarantine it, respond to the recall, and return it."
 )
 REMOVED: Final = Refusal(
-    "supply.removed", "The pack was destroyed, used up, or never made.", "Keep it apart, and ask its maker."
+    "supply.removed",
+    "The pack was destroyed, used up, or never made.",
+    "Quarantine it, and contact its manufacturer.",
 )
 REVERSED_TOO_LATE: Final = Refusal(
-    "supply.reversed_too_late", "It was sold more than ten days ago.", "Destroy what came back."
+    "supply.reversed_too_late",
+    "The sale cannot be reversed because it was more than ten days ago.",
+    "Destroy the returned packs.",
 )
 SHIPMENT_TAKEN: Final = Refusal(
-    "supply.shipment_taken", "A shipment or page has this id already.", "Draw another."
+    "supply.shipment_taken", "A shipment or list page with this id already exists.", "Use a new random id."
 )
 SOLD_ALREADY: Final = Refusal(
     "supply.sold_already", "The pack was sold before.", "Do not hand it out: it may be a copy."
 )
 STOLEN: Final = Refusal(
-    "supply.stolen", "The pack was reported stolen.", "Keep it apart, and tell who reported it."
+    "supply.stolen",
+    "The pack was reported stolen.",
+    "Quarantine it, and notify the institution that reported it.",
 )
 SUSPECT: Final = Refusal(
-    "supply.suspect", "The pack is held, because something about it looks wrong.", "Ask who holds it."
+    "supply.suspect", "The pack is blocked because it is suspect.", "Contact the institution that blocked it."
 )
 TOLD_OTHERWISE: Final = Refusal(
     "supply.told_otherwise",
-    "The packs of this lot are told apart in another way.",
-    "Name each pack where the lot has numbered ones, and a count alone where it has not.",
+    "The operation does not match how this lot is tracked: by individual pack or by quantity.",
+    "Identify each pack if the lot is serialised. Otherwise give only a quantity.",
 )
 TOO_MANY_RECALLS: Final = Refusal(
     "supply.too_many_recalls",
-    "The network recalled as many lots this month as it keeps.",
-    "Ask an institution with the role issuer, for which some room is kept; tell the holders by other ways too.",
+    "The network has reached its monthly limit of recalls.",
+    "Ask an institution with the issuer role, which has reserved capacity, and also notify the holders by "
+    "other means.",
 )
 UNKNOWN: Final = Refusal(
     "supply.unknown",
-    "There is no such lot: it was never made, or was cleared after its last day.",
-    "Compare the code on the pack.",
+    "The lot does not exist: it was never commissioned, or it was removed after it expired.",
+    "Check the code on the pack.",
 )
 
 MAKERS: Final = application_slot("supply", "makers", (PREFIX_DIGITS,), Maker, 64)
@@ -400,21 +434,21 @@ SHIPMENT_LETTER: Final = LetterKind(SHIPMENTS, digest="text", readers=("sender",
 PAGE_LETTER: Final = LetterKind(LIST_PAGES, digest="text", readers=("maker", "key"), until="until_ms")
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries for other modules ----------------------------------------------------------------------------------------
 
 
 def prefix_key(prefix: str) -> bytes:
-    """Under which a company prefix stands in state."""
+    """Return the state key for a company prefix."""
     return prefix.encode("ascii").ljust(PREFIX_DIGITS)
 
 
 def month_key(time_ms: int) -> bytes:
-    """Under which the recalls of a month stand. A month has thirty days here."""
+    """Return the state key for the recalls of the 30-day period that contains `time_ms`."""
     return (time_ms // (30 * DAY_MS)).to_bytes(2, "big")
 
 
 def maker_of(state: StateReader, prefix: str, time_ms: int) -> bytes | None:
-    """Who makes packs under a company prefix, by the word of an issuer who still is one."""
+    """Return the manufacturer that a current issuer has accredited for a company prefix, or None."""
     known = MAKERS.get(state, prefix_key(prefix))
     if (
         known is None
@@ -426,7 +460,7 @@ def maker_of(state: StateReader, prefix: str, time_ms: int) -> bytes | None:
 
 
 def recall_of(state: StateReader, lot: bytes, known: Lot) -> bytes | None:
-    """Which recalled lot a lot is, or is made of; None where none is recalled."""
+    """Return the id of the lot or one of its ingredient lots if that is recalled, or None."""
     for one in (lot, *known.made_of):
         found = known if one == lot else LOTS.get(state, one)
         if found is not None and found.recalled is not None:
@@ -435,7 +469,7 @@ def recall_of(state: StateReader, lot: bytes, known: Lot) -> bytes | None:
 
 
 def is_to_clear(known: Lot, time_ms: int) -> bool:
-    """Whether a lot is over, and has something in state that nobody needs."""
+    """Return whether a lot has expired and still has state that can be removed."""
     return time_ms >= known.until_ms and (known.recalled is None or known.cleared < known.made)
 
 
@@ -490,7 +524,7 @@ def _make(body: Make, context: OperationContext) -> None:
 
 
 def _all_parts(lots: list[bytes], context: OperationContext) -> list[bytes]:
-    """These lots, and what they are made of."""
+    """Return these lots and all of their ingredient lots."""
     found: dict[bytes, None] = {}
     for lot in lots:
         known = _lot(lot, context)
@@ -515,7 +549,7 @@ def _send(body: Send, context: OperationContext) -> None:
     if SHIPMENTS.get(context.state, body.shipment) is not None:
         raise SHIPMENT_TAKEN(body.shipment.hex())
     if body.to == context.sender:
-        raise NOT_AN_INSTITUTION("goods are sent to another")
+        raise NOT_AN_INSTITUTION("goods must be shipped to a different institution")
     until_ms = context.time_ms + ON_THEIR_WAY_MS
     for one in body.goods:
         until_ms = max(until_ms, _lot(one.lot, context).until_ms)
@@ -544,7 +578,7 @@ def _call_off(body: CallOff, context: OperationContext) -> None:
 
 
 def _take(body: Receive | CallOff, shipment: Shipment, told: EventKind, context: OperationContext) -> None:
-    """Out of a shipment, to the sender of the transaction."""
+    """Move goods from a shipment to the sender of the transaction."""
     _give(body.goods, Party(body.shipment, "sent"), Party(context.sender, "held"), context, NOT_IN_SHIPMENT)
     count = sum(one.count for one in body.goods)
     if count < shipment.left:
@@ -654,7 +688,7 @@ def _clear(body: Clear, context: OperationContext) -> None:
 
 
 def _drop(lot: bytes, known: Lot, context: OperationContext) -> None:
-    """The next chunks of a lot, and with the last the lot, unless it is recalled."""
+    """Delete a lot's next chunks. After the last one, delete the lot too unless it is recalled."""
     chunks = 0 if known.told == "never" else -(-known.made // CHUNK_PACKS)
     first = known.cleared // CHUNK_PACKS
     end = min(first + CLEARED_CHUNKS, chunks)
@@ -671,13 +705,13 @@ def _drop(lot: bytes, known: Lot, context: OperationContext) -> None:
         LOTS.put(context.state, msgspec.structs.replace(known, cleared=known.made), lot)
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def _give(
     goods: list[Goods], whose: Party, to: Party, context: OperationContext, otherwise: Refusal | None = None
 ) -> None:
-    """Packs of one party, and nobody else's, to another. `otherwise` is said where they are somewhere else."""
+    """Move packs from `whose` to `to`. If any are elsewhere, raise `otherwise` or the specific error."""
 
     def may(party: Party) -> None:
         if otherwise is not None and (party.who, party.state) != (whose.who, whose.state):
@@ -695,11 +729,11 @@ def _change(
     context: OperationContext,
     may: Callable[[Party], None] | None = None,
 ) -> None:
-    """Some packs of a lot, from a party to another, in the way in which the lot's packs are told apart."""
+    """Move some packs of a lot between parties, according to the lot's tracking mode."""
     lot = _lot(goods.lot, context)
     is_told = lot.told == "packs" or (lot.told == "sales" and "sold" in (whose.state, to.state))
     if sum(span.count for span in goods.places) != (goods.count if is_told else 0):
-        raise TOLD_OTHERWISE(f"{goods.count} packs of a lot whose packs are told apart: {lot.told}")
+        raise TOLD_OTHERWISE(f"{goods.count} packs of a lot whose tracking mode is: {lot.told}")
 
     def require(party: Party) -> None:
         _require_party(party, whose)
@@ -719,7 +753,7 @@ def _change(
 
 
 def _require_party(party: Party, whose: Party) -> None:
-    """That a pack is where it is to be taken from. Raises what is in the way."""
+    """Check that a pack has the expected holder and status, and raise the error for its actual status if not."""
     if (party.who, party.state) == (whose.who, whose.state):
         return
     match party.state:
@@ -740,7 +774,7 @@ def _require_party(party: Party, whose: Party) -> None:
 
 
 def _require_sellable(lot: bytes, context: OperationContext) -> None:
-    """That nothing is known against a lot. Raises RECALLED, EXPIRED, UNKNOWN."""
+    """Check that a lot can be sold. Raises RECALLED, EXPIRED, UNKNOWN."""
     known = _lot(lot, context)
     recalled = recall_of(context.state, lot, known)
     if recalled is not None:

@@ -1,12 +1,10 @@
-"""Who has which packs of a lot, in state: a byte a pack at most, and an entry for each party that has some of them;
-and who answered its recall.
+"""Compact state for who holds each pack of a lot, and for the responses to its recall.
 
-The packs of a lot are numbered from 0 in the order in which they were made, and stand in *chunks*. A chunk names its
-parties once, and says of each pack by one byte whose it is; whole cases take two bytes. A pack is in one place of one
-chunk, so it never has two holders. Where packs are not told apart, a lot has *counts* by party instead, which a move
-takes from one and gives to the other.
+A lot's packs are numbered from 0 in order of commissioning and stored in *chunks*. A chunk lists its parties once
+and uses one byte for each pack, or two bytes for a run such as a whole case. Each pack has exactly one position, so
+it cannot have two holders. A lot that is tracked by quantity has *counts* for each party instead.
 
-Nothing here knows who may do what: `contract` says from which party to which.
+This module does no authorisation. The contract decides which moves are allowed.
 """
 
 from __future__ import annotations
@@ -21,36 +19,38 @@ from consilium.contracts.api import ID_BYTES, Refusal, application_slot, fields
 from consilium.ledger.api import OperationContext, StateReader, codec
 
 CHUNK_PACKS: Final = 240
-"""So many parties fit into a byte, even if each pack has another."""
+"""The number of packs in a chunk. A party index fits in a byte even if each pack has a different party."""
 PACKS_MAX: Final = 10_000_000
-"""Of one lot."""
+"""The maximum number of packs in one lot."""
 PAGES: Final = 16
-"""The counts of a lot stand on so many pages, by the party's id."""
+"""The number of pages over which a lot's counts are spread by party id."""
 PAGE_HOLDINGS_MAX: Final = 240
 CHUNK_WEIGHT: Final = 60
-"""Reading, changing and writing a chunk, or a page of counts or answers."""
+"""The execution cost of updating a chunk, or a page of counts or responses."""
 PARTY_WEIGHT: Final = 1
-"""The same for each that stands there."""
+"""The additional execution cost for each party in it."""
 
 State = Literal["destroyed", "held", "loose", "sent", "sold", "stolen", "suspect", "used", "void"]
 
-HOLDS: Final = fields.Why("who answers for packs: trade is between institutions, and no patient is named")
-PLACES: Final = fields.Why("numbers of packs within their lot: only who has its list knows what they are")
+HOLDS: Final = fields.Why("the holder of packs: trade is between institutions, and no patient is named")
+PLACES: Final = fields.Why("pack numbers within a lot: only holders of its list know what they are")
 
 Place = Annotated[int, msgspec.Meta(ge=0, lt=PACKS_MAX), PLACES]
 Amount = Annotated[int, msgspec.Meta(ge=1, le=PACKS_MAX), fields.COUNT]
 
 
 class Span(codec.Wire, frozen=True):
-    """Packs that follow each other."""
+    """A range of consecutive pack numbers."""
 
     first: Place
     count: Amount
 
 
 class Party(codec.Wire, frozen=True):
-    """Whose packs are, and what became of them: `who` is an institution, or the shipment that they travel with. `day`
-    is the last on which it sold some, counted from 1970, else 0."""
+    """The holder and status of packs. `who` is an institution or a shipment.
+
+    For sold packs, `day` is the holder's last day of sale, counted from 1970. Otherwise it is 0.
+    """
 
     who: Annotated[codec.Bytes16, HOLDS]
     state: Annotated[State, fields.CLOSED]
@@ -58,8 +58,10 @@ class Party(codec.Wire, frozen=True):
 
 
 class Chunk(codec.Wire, frozen=True):
-    """`count` packs. `packs` has a byte for each, its party's place in the list; or pairs of such a byte and how many
-    follow with it, where that is shorter."""
+    """The holders of `count` consecutive packs.
+
+    `packs` has each pack's index into `parties`, or (index, run length) pairs if that is shorter.
+    """
 
     parties: Annotated[list[Party], msgspec.Meta(min_length=1, max_length=CHUNK_PACKS), fields.PARTS]
     count: Annotated[int, msgspec.Meta(ge=1, le=CHUNK_PACKS), fields.COUNT]
@@ -67,21 +69,20 @@ class Chunk(codec.Wire, frozen=True):
 
 
 class Holding(codec.Wire, frozen=True):
-    """How many packs a party has of a lot whose packs are not told apart."""
+    """The number of packs that a party has of a lot that is tracked by quantity."""
 
     party: Annotated[Party, fields.PARTS]
     count: Amount
 
 
 class Counts(codec.Wire, frozen=True):
-    """Some parties of such a lot."""
+    """One page of the holdings of a lot that is tracked by quantity."""
 
     holdings: Annotated[list[Holding], msgspec.Meta(min_length=1, max_length=PAGE_HOLDINGS_MAX), fields.PARTS]
 
 
 class Answered(codec.Wire, frozen=True):
-    """What an institution said to a recall: how many packs it set aside, and how many of those that it sold it heard
-    of."""
+    """An institution's response to a recall: packs quarantined (`aside`) and sold packs accounted for (`heard`)."""
 
     who: fields.Who
     aside: Annotated[int, msgspec.Meta(ge=0, le=PACKS_MAX), fields.COUNT]
@@ -90,25 +91,25 @@ class Answered(codec.Wire, frozen=True):
 
 
 class Answers(codec.Wire, frozen=True):
-    """What some institutions said."""
+    """One page of responses to a recall."""
 
     answers: Annotated[list[Answered], msgspec.Meta(min_length=1, max_length=PAGE_HOLDINGS_MAX), fields.PARTS]
 
 
 MORE_THAN_THERE: Final = Refusal(
     "supply.more_than_there",
-    "It is more than this institution has of the lot, or than is on its way.",
-    "Count what is there; `consilium supply stock` says what the ledger knows.",
+    "The quantity exceeds what this institution holds of the lot, or what is in transit.",
+    "Recount the packs, and compare with `consilium supply stock`.",
 )
 TOO_MANY_HOLDERS: Final = Refusal(
     "supply.too_many_holders",
-    "Too many institutions have some of this lot by count alone.",
-    "Tell its packs apart, or make smaller lots.",
+    "This lot has reached the limit of institutions that can hold it by quantity or respond to its recall.",
+    "Track its packs individually, or use smaller lots.",
 )
 UNKNOWN_PACK: Final = Refusal(
     "supply.unknown_pack",
-    "The lot has no such pack, or packs are named twice.",
-    "Compare the pack's code with the list that came with the goods.",
+    "The lot has no such pack, or a pack is listed twice.",
+    "Check the pack's code against the packing list.",
 )
 
 CHUNKS: Final = application_slot("supply", "chunks", (ID_BYTES, 4), Chunk, 9_600)
@@ -116,30 +117,30 @@ COUNTS: Final = application_slot("supply", "counts", (ID_BYTES, 1), Counts, 12_2
 ANSWERS: Final = application_slot("supply", "answers", (ID_BYTES, 1), Answers, 12_288)
 
 May = Callable[[Party], None]
-"""Raises a refusal where a pack of this party is not to be had."""
+"""A check that raises Refused if packs may not be taken from this party."""
 
 
 def parties(state: StateReader, lot: bytes, number: int) -> list[Party]:
-    """The party of each pack in a chunk, in order; none where there is no such chunk."""
+    """Return the party of each pack in a chunk in order, or an empty list if there is no such chunk."""
     named, codes = _read(state, lot, number)
     return [named[code] for code in codes]
 
 
 def party_of(state: StateReader, lot: bytes, place: int) -> Party | None:
-    """Who has a pack. None where the lot has no such pack."""
+    """Return a pack's holder and status, or None if the lot has no such pack."""
     number, at = divmod(place, CHUNK_PACKS)
     named, codes = _read(state, lot, number)
     return named[codes[at]] if at < len(codes) else None
 
 
 def holdings(state: StateReader, lot: bytes, page: int) -> list[Holding]:
-    """What stands on a page of counts."""
+    """Return the holdings on one page of a lot's counts."""
     found = COUNTS.get(state, lot, bytes((page,)))
     return [] if found is None else found.holdings
 
 
 def add(context: OperationContext, lot: bytes, first: int, count: int, party: Party) -> None:
-    """New packs, behind those that there are."""
+    """Append new packs to a lot."""
     while count:
         number, at = divmod(first, CHUNK_PACKS)
         here = min(count, CHUNK_PACKS - at)
@@ -150,12 +151,12 @@ def add(context: OperationContext, lot: bytes, first: int, count: int, party: Pa
 
 
 def move(context: OperationContext, lot: bytes, spans: Sequence[Span], may: May, to: Party) -> None:
-    """Give packs to a party. Raises UNKNOWN_PACK, and what `may` says of those who have them."""
+    """Assign packs to a party, after checking each current party with `may`. Raises UNKNOWN_PACK."""
     chunks: dict[int, tuple[list[Party], bytearray]] = {}
     after = 0
     for span in spans:
         if span.first < after:
-            raise UNKNOWN_PACK("packs are named in their order, once each")
+            raise UNKNOWN_PACK("packs must be listed in ascending order, once each")
         after = span.first + span.count
         place = span.first
         while place < after:
@@ -176,7 +177,7 @@ def move(context: OperationContext, lot: bytes, spans: Sequence[Span], may: May,
 
 
 def count_in(context: OperationContext, lot: bytes, count: int, party: Party) -> None:
-    """Give a party so many packs. Raises TOO_MANY_HOLDERS."""
+    """Add packs to a party's count. Raises TOO_MANY_HOLDERS."""
     page = party.who[0] % PAGES
     known = holdings(context.state, lot, page)
     _charge(context, known)
@@ -188,7 +189,7 @@ def count_in(context: OperationContext, lot: bytes, count: int, party: Party) ->
 
 
 def count_out(context: OperationContext, lot: bytes, count: int, party: Party, may: May) -> None:
-    """Take so many packs from a party. Raises MORE_THAN_THERE, and what `may` says of it."""
+    """Subtract packs from a party's count, after checking the party with `may`. Raises MORE_THAN_THERE."""
     page = party.who[0] % PAGES
     known = holdings(context.state, lot, page)
     _charge(context, known)
@@ -205,13 +206,13 @@ def count_out(context: OperationContext, lot: bytes, count: int, party: Party, m
 
 
 def answers(state: StateReader, lot: bytes, page: int) -> list[Answered]:
-    """What stands on a page of answers to a recall."""
+    """Return one page of the responses to a lot's recall."""
     found = ANSWERS.get(state, lot, bytes((page,)))
     return [] if found is None else found.answers
 
 
 def answer(context: OperationContext, lot: bytes, said: Answered) -> None:
-    """Keep what an institution says, in place of what it said before. Raises TOO_MANY_HOLDERS."""
+    """Store an institution's response to a recall, replacing its previous one. Raises TOO_MANY_HOLDERS."""
     page = said.who[0] % PAGES
     known = answers(context.state, lot, page)
     _charge(context, known)
@@ -222,7 +223,7 @@ def answer(context: OperationContext, lot: bytes, said: Answered) -> None:
 
 
 def drop_pages(context: OperationContext, lot: bytes) -> None:
-    """Delete a lot's counts and answers."""
+    """Delete a lot's counts and recall responses."""
     context.charge(CHUNK_WEIGHT)
     for page in range(PAGES):
         context.state.delete(COUNTS.key(lot, bytes((page,))))
@@ -234,7 +235,7 @@ def _same(one: Party, other: Party) -> bool:
 
 
 def _read(state: StateReader, lot: bytes, number: int) -> tuple[list[Party], bytearray]:
-    """The parties of a chunk, and for each of its packs which of them has it."""
+    """Return a chunk's parties and the decoded party index of each pack."""
     found = CHUNKS.get(state, lot, number.to_bytes(4, "big"))
     if found is None:
         return [], bytearray()
@@ -246,12 +247,12 @@ def _read(state: StateReader, lot: bytes, number: int) -> tuple[list[Party], byt
 
 
 def _charge(context: OperationContext, standing: Sequence[object]) -> None:
-    """For an entry of state that has so many parties."""
+    """Charge the execution cost of a state entry with these parties."""
     context.charge(CHUNK_WEIGHT + PARTY_WEIGHT * len(standing))
 
 
 def _code(named: list[Party], party: Party) -> int:
-    """The place of a party in the list. Who sold on several days stands in it once, with the last."""
+    """Return a party's index in the list, adding it if needed. A seller appears once, with its last day of sale."""
     for code, known in enumerate(named):
         if _same(known, party):
             named[code] = party
@@ -261,7 +262,7 @@ def _code(named: list[Party], party: Party) -> int:
 
 
 def _keep(context: OperationContext, lot: bytes, number: int, named: list[Party], codes: bytearray) -> None:
-    """A chunk as it is from now on, with the parties that have some of it, in the order of their first packs."""
+    """Store a chunk, dropping unused parties and ordering the rest by their first pack."""
     used = list(dict.fromkeys(codes))
     table = bytearray(range(256))
     for code, before in enumerate(used):

@@ -1,10 +1,10 @@
-"""Any code of a package, a case or a place, however it was written: what it names, in one form.
+"""Parse any notation of a pack, case or location code into one canonical key.
 
     read("urn:epc:id:sgtin:9521001.012345.1001")                    Pack("09521001123457", "1001")
     read("HTTPS://Packs.example.com/de/01/9521001123457/21/1001")   the same
-    scanned("0109521001123457211001<GS>1728022910LA26")             the same, with its lot and last day
+    scanned("0109521001123457211001<GS>1728022910LA26")             the same, with its lot and expiry
 
-What cannot be read for certain is refused by name. `keys.py` has the form.
+Ambiguous input is rejected with a specific error. `gs1_keys.py` defines the keys.
 """
 
 from __future__ import annotations
@@ -35,32 +35,32 @@ from consilium.applications.supply.model.vocabulary import is_uri
 from consilium.ledger.api import Refused
 
 GTIN_DIGITS_MIN: Final = 7
-"""Of 8, of which the first may be a zero."""
+"""The length of a GTIN-8 whose leading zero was dropped."""
 CODE_CHARS_MAX: Final = 2_048
-"""What GS1 defines is much shorter, but for web addresses."""
+"""The maximum length of a code. Only web links come close to it."""
 
 _WEB: Final = ("http://", "https://")
 _WITHOUT_SCHEME: Final = re.compile(r"[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)*\.[A-Za-z]{2,}(?::[0-9]+)?/")
-"""A web address as browsers show it."""
+"""Matches a URL without its scheme, as browsers display it."""
 _ROUNDED: Final = re.compile(r"[0-9][.,][0-9]+[eE]\+?[0-9]{1,2}")
 _IN_CELL: Final = re.compile(r"""=?"(.*)"|'(.*)""", re.DOTALL)
-"""Quotes and an equals sign, which keep spreadsheets from taking a code for a number."""
+"""Matches the quotes and equals sign that stop a spreadsheet from reading a code as a number."""
 _NUMBER: Final = re.compile(r"[0-9](?:[0-9 \u00a0-]*[0-9])?(?:\.0)?")
 
 
 KEYS_KEPT: Final = 32_768
-"""Events name the same packs again and again, on their way from maker to patient."""
+"""The size of the parse cache. Events repeat the same packs at each step from manufacturer to patient."""
 
 
 class Scan(msgspec.Struct, frozen=True, kw_only=True):
-    """What a code says. What it does not say is empty."""
+    """The parsed fields of a code. Missing fields are empty."""
 
     key: Key
     gtin: str = ""
     serial: str = ""
     lot: str = ""
     expiry: date | None = None
-    """The last day on which it may be used."""
+    """The last day on which the product may be used."""
     made: date | None = None
     sscc: str = ""
     ppn: str = ""
@@ -68,7 +68,7 @@ class Scan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read(text: str) -> Key:
-    """What a code names. Raises as `scanned`."""
+    """Return the key that a code identifies. Raises the same errors as `scanned`."""
     beginning = text[:8].lower()
     if len(text) <= CODE_CHARS_MAX and beginning == "urn:epc:":
         return of_urn(text)
@@ -77,10 +77,10 @@ def read(text: str) -> Key:
 
 @lru_cache(maxsize=KEYS_KEPT)
 def identified(uri: str) -> Key:
-    """What an event names: a thing with a key of GS1, or with another name that is a URI.
+    """Parse an identifier in an EPCIS event: a GS1 key or any other URI.
 
-    Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.too_long`, `supply.too_short` where it has a
-    key of GS1 that is wrong.
+    Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.too_long` or `supply.too_short` for an
+    invalid GS1 key.
     """
     uri = uri.strip()
     beginning = uri[:8].lower()
@@ -97,12 +97,12 @@ def identified(uri: str) -> Key:
             return Other(uri)
     if is_uri(uri):
         return Other(uri)
-    raise BAD_CODE(f"{uri[:80]!r} is no URI")
+    raise BAD_CODE(f"{uri[:80]!r} is not a URI")
 
 
 @lru_cache(maxsize=KEYS_KEPT)
 def link_of(uri: str) -> str | None:
-    """A key of GS1 as a web address on GS1's own site, which is one for all its forms; None for anything else."""
+    """Return the canonical GS1 Digital Link for any notation of a GS1 key, or None for anything else."""
     if not uri[:8].lower().startswith(("urn:epc:", *_WEB)):
         return None
     try:
@@ -113,10 +113,11 @@ def link_of(uri: str) -> str | None:
 
 
 def scanned(text: str, today: date | None = None) -> Scan:
-    """All that a code says: a scan, a GS1 Digital Link, an EPC URN, or a number that somebody typed.
+    """Parse all fields of a scan, a GS1 Digital Link, an EPC URN or a typed number.
 
-    Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.bad_date`, `supply.no_key`, `supply.too_long`,
-    `supply.too_short`, `supply.compressed_link`, `supply.lost_separator`, `supply.rounded_number`.
+    Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.bad_date`, `supply.no_key`,
+    `supply.too_long`, `supply.too_short`, `supply.compressed_link`, `supply.lost_separator`,
+    `supply.rounded_number`.
     """
     if len(text) > CODE_CHARS_MAX:
         raise TOO_LONG(f"{len(text)} characters; the limit is {CODE_CHARS_MAX}")
@@ -160,7 +161,7 @@ def _scan(key: Key, fields: dict[str, str], today: date | None) -> Scan:
 
 
 def _of_number(digits: str) -> dict[str, str]:
-    """Digits alone: a GTIN, an SSCC or a scan, each with the leading zeros that a spreadsheet took away."""
+    """Parse bare digits as a GTIN, an SSCC or a scan, restoring leading zeros that a spreadsheet dropped."""
     if len(digits) <= GTIN_DIGITS:
         if len(digits) < GTIN_DIGITS_MIN:
             raise TOO_SHORT(f"{digits} has {len(digits)} digits; the shortest product number has 8")

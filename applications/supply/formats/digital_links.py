@@ -1,4 +1,4 @@
-"""GS1 Digital Links: web addresses that hold a code, on GS1's own site or any other.
+"""Parse GS1 Digital Links: URLs on any domain that contain a GS1 code.
 
 Source: GS1 Digital Link URI Syntax 1.4.
 """
@@ -34,29 +34,31 @@ _WORDS: Final = {
     "cpsn": "8011",
     "tpx": "235",
 }
-"""What links of the first edition have in place of application identifiers."""
+"""The short names that the first edition used in place of application identifiers."""
 _LINK: Final = re.compile(r"https?://[^/?#\s]+(/[^?#]*)?(?:\?([^#]*))?(?:#.*)?", re.IGNORECASE | re.DOTALL)
 _COMPRESSED: Final = re.compile(r"(?=.*[a-z])(?=.*[A-Z])(?=.*[0-9])[A-Za-z0-9_-]{10,}")
 
 
 def link_fields(text: str) -> dict[str, str]:
-    """A GS1 Digital Link on any site, as its fields by application identifier.
+    """Return a GS1 Digital Link's fields by application identifier.
 
     Raises Refused `supply.no_key`, `supply.compressed_link`, `supply.bad_code`.
     """
     link = _LINK.fullmatch(text)
     if link is None:
-        raise BAD_CODE(f"{text[:80]!r} is no web address")
+        raise BAD_CODE(f"{text[:80]!r} is not a web address")
     parts = [one for one in (link[1] or "").split("/") if one]
     coded = [_WORDS.get(one.lower(), one) for one in parts]
     first = next((i for i, one in enumerate(coded) if one in PRIMARY and (len(parts) - i) % 2 == 0), None)
     if first is None:
         if parts and _COMPRESSED.fullmatch(parts[-1]):
             raise COMPRESSED_LINK(text[:200])
-        raise NO_KEY(f"{text[:200]} is no GS1 Digital Link")
+        raise NO_KEY(f"{text[:200]} is not a GS1 Digital Link")
     pairs = list(zip(coded[first::2], parts[first + 1 :: 2], strict=True))
     if any(not one.isdigit() for one, _ in pairs):
-        raise BAD_CODE(f"{text[:200]}: after the key come application identifiers and their values, in pairs")
+        raise BAD_CODE(
+            f"{text[:200]}: the key must be followed by pairs of application identifiers and values"
+        )
     for one in re.split("[&;]", link[2] or ""):
         name, _, value = one.partition("=")
         if name.isdigit() and value:

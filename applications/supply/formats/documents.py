@@ -1,8 +1,8 @@
-"""A document of EPCIS, as it comes: JSON or XML, in UTF-8 or UTF-16, packed with gzip or not.
+"""Read an EPCIS document in JSON or XML, in UTF-8 or UTF-16, optionally compressed with gzip.
 
     for event in read(raw): …
 
-Either all of its events count, or none.
+If any event is invalid, the whole document is rejected.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from consilium.applications.supply.model.events import ErrorDeclaration, Event
 from consilium.formats import as_utf8, read_json
 
 DOCUMENT_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Of a document, unpacked."""
+"""The maximum size of a document after decompression."""
 VALUES_MAX: Final = 2_000_000
 DEPTH_MAX: Final = 64
 
@@ -30,10 +30,10 @@ _DECLARED: Final = re.compile(rb"""<\?xml[^>]*?\bencoding\s*=\s*["']([A-Za-z0-9.
 
 
 def read(raw: bytes) -> tuple[Event | ErrorDeclaration, ...]:
-    """The events of a document, in their order.
+    """Return a document's events in order.
 
-    Raises NotValid (`supply.bad_document`) with all that is wrong in it, each with its event and element; `bundle.*`
-    where it is no sound JSON or XML.
+    Raises NotValid (`supply.bad_document`) with the event and element of every fault, and `bundle.*` for malformed
+    JSON or XML.
     """
     unpacked = _unpacked(raw)
     text = as_utf8(unpacked)
@@ -55,7 +55,7 @@ def _unpacked(raw: bytes) -> bytes:
             with gzip.GzipFile(fileobj=io.BytesIO(raw)) as packed:
                 raw = packed.read(DOCUMENT_BYTES_MAX + 1)
         except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-            raise BAD_DOCUMENT(f"it is packed with gzip, and damaged: {error}") from None
+            raise BAD_DOCUMENT(f"its gzip data is damaged: {error}") from None
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise BAD_DOCUMENT(
             f"it has more than {DOCUMENT_BYTES_MAX} bytes: send its events in several documents"
@@ -64,11 +64,11 @@ def _unpacked(raw: bytes) -> bytes:
 
 
 def _declared(text: bytes) -> bytes:
-    """XML in UTF-8, whatever its declaration says that it is in."""
+    """Convert XML from its declared encoding to UTF-8."""
     declared = _DECLARED.match(text)
     if declared is None or declared[1].lower() in (b"utf-8", b"utf8", b"us-ascii"):
         return text
     try:
         return text.decode(declared[1].decode()).encode()
     except (LookupError, UnicodeError):
-        raise BAD_DOCUMENT(f"it says that it is {declared[1].decode()}, and is not") from None
+        raise BAD_DOCUMENT(f"it cannot be decoded in its declared encoding, {declared[1].decode()}") from None

@@ -1,9 +1,9 @@
-"""EPCIS 2.0 in JSON and JSON-LD: documents to capture, answers to queries, and single events.
+"""Parse EPCIS 2.0 in JSON and JSON-LD: capture documents, query results and single events.
 
-Each event becomes an object with the members of the standard. What a firm adds is named by its namespace,
-`{https://example.com/}colour`, so that it is the same under another prefix and in XML.
+Each event becomes an object with the standard's field names. Extensions are named by namespace, as in
+`{https://example.com/}colour`, so that they are identical under any prefix and in XML.
 
-Source: EPCIS 2.0, section 10; its JSON schema.
+Source: EPCIS 2.0, section 10, and its JSON schema.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ _PREFIXES: Final = {
     "gs1": "https://gs1.org/voc/",
     "rdfs": "http://www.w3.org/2000/01/rdf-schema#",
 }
-"""Those that the context of EPCIS itself declares."""
+"""The namespace prefixes that the standard EPCIS context declares."""
 _EPCIS: Final = ("epcis:", "https://ref.gs1.org/epcis/", "https://ns.gs1.org/epcis/")
 _REMARKS: Final = frozenset({"rdfs:comment", "comment"})
 
 
 def events_in(value: Any, faults: Faults) -> list[tuple[str, Json]]:
-    """The events of a document, each with its place in it."""
+    """Return a document's events, each with its path in the document."""
     if not isinstance(value, dict):
-        faults.add("", "the document is no object")
+        faults.add("", "the document is not an object")
         return []
     if not value.get("@context"):
-        faults.add("@context", "it is missing; EPCIS in JSON begins with it")
+        faults.add("@context", "it is missing; EPCIS in JSON requires it")
     kind = _kind(value)
     prefixes = _declared(value.get("@context"), _PREFIXES, "@context", faults)
     if kind not in ("EPCISDocument", "EPCISQueryDocument"):
         if "epcisBody" in value or not kind:
-            faults.add("type", f"{said(kind)} is no document of EPCIS")
+            faults.add("type", f"{said(kind)} is not an EPCIS document type")
             return []
         return [("event", _event(value, prefixes, "event", faults))]
     body, place = _body(value, kind, faults)
@@ -50,7 +50,7 @@ def events_in(value: Any, faults: Faults) -> list[tuple[str, Json]]:
             inner = _declared(one.get("@context"), prefixes, f"{here}.@context", faults)
             found.append((here, _event(one, inner, here, faults)))
         else:
-            faults.add(here, "it is no object")
+            faults.add(here, "it is not an object")
     return found
 
 
@@ -77,21 +77,21 @@ def _body(value: Json, kind: str, faults: Faults) -> tuple[list[Any], str]:
     if "event" in body and "eventList" not in body:
         return [body["event"]], "event"
     if not isinstance(body.get("eventList"), list):
-        faults.add("eventList", "it is missing, or no list")
+        faults.add("eventList", "it is missing or is not a list")
         return [], ""
     return body["eventList"], "eventList"
 
 
 def require_created(text: Any, faults: Faults) -> None:
-    """A document says when it was made."""
+    """Record a fault unless the document has a valid creation date."""
     if text is None:
         faults.add("creationDate", "it is missing")
     elif not isinstance(text, str) or ms_of(text) is None:
-        faults.add("creationDate", f"{said(text)} is no date with a time and an offset")
+        faults.add("creationDate", f"{said(text)} is not a date with a time and an offset")
 
 
 def _declared(context: Any, known: Mapping[str, str], place: str, faults: Faults) -> Mapping[str, str]:
-    """The prefixes of namespaces that hold within a context."""
+    """Return the namespace prefixes that apply within a JSON-LD context."""
     found = dict(known)
     for one in context if isinstance(context, list) else [context]:
         if isinstance(one, dict):
@@ -100,7 +100,7 @@ def _declared(context: Any, known: Mapping[str, str], place: str, faults: Faults
                 if isinstance(address, str) and name not in _PREFIXES:
                     found[name] = address
         elif one is not None and not isinstance(one, str):
-            faults.add(place, "it has what is neither a web address nor an object")
+            faults.add(place, "it has an entry that is neither a URL nor an object")
     return found
 
 
@@ -113,7 +113,7 @@ def _event(value: Json, prefixes: Mapping[str, str], place: str, faults: Faults)
 
 
 def _named(value: Any, prefixes: Mapping[str, str], place: str, faults: Faults) -> Any:
-    """The same with full names in place of those with a prefix."""
+    """Recursively expand prefixed names to `{namespace}name`."""
     if isinstance(value, list):
         if value and isinstance(value[0], str) and all(isinstance(one, str) for one in value):
             return value
@@ -132,7 +132,7 @@ def _named(value: Any, prefixes: Mapping[str, str], place: str, faults: Faults) 
             elif prefix in prefixes:
                 full = f"{{{prefixes[prefix]}}}{local}"
             else:
-                faults.add(f"{place}.{name:.80}", f"the context declares no {prefix[:40]!r}")
+                faults.add(f"{place}.{name:.80}", f"the context does not declare the prefix {prefix[:40]!r}")
                 continue
             found[full] = _named(one, prefixes, f"{place}.{name:.80}", faults)
         else:

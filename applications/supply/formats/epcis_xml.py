@@ -1,7 +1,7 @@
-"""EPCIS 1.2 and 2.0 in XML, as the objects that `epcis_json.py` makes of the same events.
+"""Parse EPCIS 1.2 and 2.0 XML into the same objects that `epcis_json.py` produces.
 
-What later editions added stands in 1.2 within `extension` and `baseExtension`, one in another; here it stands where it
-belongs. A document type is refused, so no entity can reach for another file, or unfold into gigabytes.
+Version 1.2 nests later additions in `extension` and `baseExtension` elements, which are flattened here. A DOCTYPE
+is rejected, which prevents external entities and entity expansion attacks.
 
 Source: EPCIS 1.2 and 2.0, section 9, and their XML schemas.
 """
@@ -23,7 +23,7 @@ DOCUMENTS: Final = {
     "EPCISDocument": "urn:epcglobal:epcis:xsd:",
     "EPCISQueryDocument": "urn:epcglobal:epcis-query:xsd:",
 }
-"""The first elements that are read, and how their namespaces begin."""
+"""The supported root elements and the prefixes of their namespaces."""
 
 _WRAPPERS: Final = frozenset({"extension", "baseExtension"})
 _LISTS_OF_KEYS: Final = frozenset({"epcList", "inputEPCList", "outputEPCList", "childEPCs"})
@@ -42,8 +42,7 @@ _INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance|"
 @dataclass(slots=True)
 class _Element:
     name: str
-    """As in `{namespace}name`. What EPCIS defines has no namespace below the root; where a system gives it the root's,
-    that is left out."""
+    """The name as `{namespace}name`. EPCIS elements below the root have no namespace, so the root's is removed."""
     attributes: dict[str, str]
     children: list[_Element] = field(default_factory=list)
     parts: list[str] = field(default_factory=list)
@@ -53,7 +52,7 @@ class _Element:
         return "".join(self.parts).strip()
 
     def inner(self) -> Iterator[_Element]:
-        """What is in it, out of the wrappers for later editions."""
+        """Yield the child elements, flattening extension wrappers."""
         for one in self.children:
             if one.name in _WRAPPERS:
                 yield from one.inner()
@@ -61,19 +60,19 @@ class _Element:
                 yield one
 
     def first(self, name: str) -> _Element | None:
-        """The first element within it of that name."""
+        """Return the first child element with this name, or None."""
         return next((one for one in self.inner() if one.name == name), None)
 
 
 def events_in(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> list[tuple[str, Json]]:
-    """The events of a document in UTF-8, each with its place in it.
+    """Return the events of a UTF-8 document, each with its path in the document.
 
     Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
     """
     root = _Tree(elements_max, depth_max).root(text)
     space, _, kind = root.name.removeprefix("{").rpartition("}")
     if not space.startswith(DOCUMENTS.get(kind, "?")):
-        faults.add("", f"its first element is {said(kind)}, which is no document of EPCIS")
+        faults.add("", f"its root element is {said(kind)}, which is not an EPCIS document")
         return []
     if kind == "EPCISDocument":
         if not root.attributes.get("schemaVersion"):
@@ -99,7 +98,7 @@ def _members(element: _Element, place: str, faults: Faults) -> Json:
         if one.name.startswith("{"):
             _add(found, one.name, _added(one))
         elif one.name in found:
-            faults.add(f"{place}.{one.name}", "it comes twice")
+            faults.add(f"{place}.{one.name}", "it appears twice")
         else:
             found[one.name] = _member(one, f"{place}.{one.name}", faults)
     return found
@@ -148,7 +147,7 @@ def _quantity(found: Json) -> Json:
 
 
 def _added(element: _Element) -> Any:
-    """What a firm or a vocabulary adds: text, or an object."""
+    """Convert an extension element to text or an object."""
     found: Json = dict(_plain(element.attributes))
     for one in element.inner():
         _add(found, one.name, _added(one))
@@ -174,7 +173,7 @@ def _full(name: str) -> str:
 
 
 class _Tree:
-    """Reads the elements of a document, within limits."""
+    """An XML parser that limits the number and depth of elements."""
 
     def __init__(self, elements_max: int, depth_max: int) -> None:
         self._elements_max = elements_max
@@ -184,7 +183,10 @@ class _Tree:
         self._root: _Element | None = None
 
     def root(self, text: bytes) -> _Element:
-        """The first element. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+        """Parse a document and return its root.
+
+        Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
+        """
         parser = parser_for(self._begin, self._end)
         parser.buffer_text = True
         parser.CharacterDataHandler = self._said

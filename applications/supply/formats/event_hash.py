@@ -1,10 +1,10 @@
-"""The event hash of CBV 2.0: one event has one, in whatever order, form or time zone it is written.
+"""The CBV 2.0 event hash, which is the same whatever the event's field order, format or time zone.
 
-It tells an event that came before from another, where no event id does. An error declaration repeats the event that it
-takes back, so the declaration itself does not count, nor do the event's id and when somebody stored it.
+It detects duplicate events that have no id. It excludes the event id, the record time and any error declaration,
+because a declaration repeats the event that it retracts.
 
-The standard orders the lists of business transactions, sources and destinations otherwise than its reference
-implementation, whose hashes are in use as event ids. Here is the implementation's order.
+The standard orders business transactions, sources and destinations differently from its reference implementation.
+This module follows the implementation, whose hashes are in use as event ids.
 
 Sources: CBV 2.0, section 8.9; epcis-event-hash-generator of October 2025.
 """
@@ -53,7 +53,7 @@ _FIRST: Final = (
     "bizLocation",
     "sensorElementList",
 )
-"""The members that come first, in this order. The others follow in the order of their text."""
+"""The fields that are hashed first, in this order. The others follow, sorted by their text."""
 _INSIDE: Final[Mapping[str, tuple[str, ...]]] = {
     "quantityElement": ("epcClass", "quantity", "uom"),
     "persistentDisposition": ("set", "unset"),
@@ -99,7 +99,7 @@ _INSIDE: Final[Mapping[str, tuple[str, ...]]] = {
         "coordinateReferenceSystem",
     ),
 }
-"""The same for what stands within a member."""
+"""The order of the subfields within each field."""
 _ITEM: Final = {
     **dict.fromkeys(("epcList", "inputEPCList", "outputEPCList", "childEPCs"), "epc"),
     **dict.fromkeys(
@@ -110,9 +110,9 @@ _ITEM: Final = {
     "destinationList": "destination",
     "sensorElementList": "sensorElement",
 }
-"""What an item of each list is called."""
+"""The element name for the items of each list."""
 _UNNAMED: Final = frozenset({"bizTransaction", "source", "destination"})
-"""Items that count without their own name, for their value has it."""
+"""Items whose own name is omitted, because their value repeats it."""
 _TIMES: Final = frozenset({"eventTime", "time", "startTime", "endTime"})
 _WORDS: Final[Mapping[tuple[str, str], Vocabulary]] = {
     ("", "bizStep"): STEPS,
@@ -128,12 +128,12 @@ _MEASUREMENTS: Final = frozenset({("sensorReport", "type"), ("sensorReport", "ex
 
 
 def event_hash(event: Mapping[str, Any]) -> str:
-    """The hash of an event, in the form in which CBV uses it as an event id."""
+    """Return an event's hash as a CBV event id (`ni:` URI)."""
     return f"ni:///sha-256;{hashlib.sha256(hashed_text(event).encode()).hexdigest()}?ver=CBV2.0"
 
 
 def hashed_text(event: Mapping[str, Any]) -> str:
-    """What is hashed: all that the event says, in one order."""
+    """Return the canonical pre-hash string of an event."""
     first = "".join(_text("", name, event[name]) for name in _FIRST if name in event)
     others = sorted(
         _text("", name, event[name]) for name in event if name not in _APART and name not in _FIRST
@@ -142,7 +142,7 @@ def hashed_text(event: Mapping[str, Any]) -> str:
 
 
 def _text(around: str, name: str, value: Any) -> str:
-    """A member: its name, and what it says. What says nothing does not count."""
+    """Return the canonical text of a field's name and value. Empty fields contribute nothing."""
     if isinstance(value, list):
         item = _ITEM.get(name)
         inner = "".join(sorted(_text("" if item else around, item or name, one) for one in value))

@@ -1,7 +1,8 @@
-"""Which kind of event it is that a document tells, from its type, its action, its business step and its disposition.
+"""Classify an EPCIS event by its type, action, business step and disposition.
 
-The action counts before the step: `ADD` brings packs into being and `DELETE` ends them, whatever a firm calls the work.
-A hand-over counts before the state of the goods: recalled packs travel back, and change hands on the way.
+The action takes precedence over the step: `ADD` commissions packs and `DELETE` ends them, whatever the step is
+called. Shipping and receiving take precedence over the disposition, because recalled packs change hands when they
+are returned.
 
 Sources: EPCIS 2.0, section 7.4; CBV 2.0, section 7.
 """
@@ -55,7 +56,7 @@ BLOCKED: Final = frozenset(
         "stolen",
     )
 )
-"""Dispositions in which nobody may be given a pack."""
+"""The dispositions in which a pack must not be dispensed."""
 GIVEN: Final = ("dispensing", "retail_selling")
 
 _EVERY: Final = frozenset(
@@ -94,19 +95,19 @@ _MEMBERS: Final = {
         "ilmd",
     },
 }
-"""The members that each type of event may have, beside those that a firm adds."""
+"""The fields that each event type may have, apart from extensions."""
 
 
 def event_of(event: Json, number: int, place: str, faults: Faults) -> Event | ErrorDeclaration | None:
-    """An event of a document, whose faults are noted; None where its type is none."""
+    """Parse and classify one event, recording its faults. Return None if its type is invalid."""
     written = Written(event, place, faults)
     kind = event["type"]
     if kind not in _MEMBERS and not kind.startswith("{") and not is_uri(kind):
-        written.fault("type", f"{said(kind)} is no type of event" if kind else "it is missing")
+        written.fault("type", f"{said(kind)} is not an event type" if kind else "it is missing")
         return None
     for name in event:
         if not name.startswith("{") and name not in _MEMBERS.get(kind, event):
-            written.fault(name[:80], f"no {kind} has such a member")
+            written.fault(name[:80], f"this field is not allowed in {kind}")
     told = _told(written, number)
     match kind:
         case "ObjectEvent":
@@ -131,19 +132,24 @@ def event_of(event: Json, number: int, place: str, faults: Faults) -> Event | Er
 
 
 def _require_levels(written: Written) -> None:
-    """What is acted on is one thing, or so much of a kind. Taken for each other, one pack would be its whole lot."""
+    """Check that EPC lists hold instances and quantity lists hold classes.
+
+    Otherwise a pack could mean its whole lot.
+    """
     for name in ("epcList", "childEPCs", "inputEPCList", "outputEPCList"):
         for number, uri in enumerate(_list(written.event, name)):
             if isinstance(key_at(uri), Lot | Product):
                 written.fault(
                     f"{name}[{number}]",
-                    f"{said(uri)} is a kind of thing: say it with a quantity",
+                    f"{said(uri)} is a product or lot: put it in a quantity list",
                 )
     for name in ("quantityList", "childQuantityList", "inputQuantityList", "outputQuantityList"):
         for number, one in enumerate(_list(written.event, name)):
             uri = one.get("epcClass") if isinstance(one, dict) else None
             if isinstance(key_at(uri), Pack | Case):
-                written.fault(f"{name}[{number}].epcClass", f"{said(uri)} is one thing, and has no quantity")
+                written.fault(
+                    f"{name}[{number}].epcClass", f"{said(uri)} is a single item and cannot have a quantity"
+                )
 
 
 def _list(event: Json, name: str) -> list[Any]:
@@ -152,7 +158,7 @@ def _list(event: Json, name: str) -> list[Any]:
 
 
 def _told(written: Written, number: int) -> dict[str, Any]:
-    """What every event says, and what is looked at in each although nothing here depends on it."""
+    """Parse the fields that all events share, and validate some that are not otherwise used."""
     if "recordTime" in written.event:
         written.moment("recordTime")
     written.require_offset("eventTimeZoneOffset")
@@ -175,9 +181,9 @@ def _object(written: Written, told: dict[str, Any]) -> Event:
     items = written.keys("epcList")
     amounts, measured = written.amounts("quantityList")
     if not any(name in written.event for name in ("epcList", "quantityList", "sensorElementList")):
-        written.fault("epcList", "it is missing, and quantityList too: the event is about nothing")
+        written.fault("epcList", "it is missing, and so is quantityList: the event has no subject")
     if action != "ADD" and "ilmd" in written.event:
-        written.fault("ilmd", "only events with action ADD say what a thing is from its beginning on")
+        written.fault("ilmd", "only events with action ADD can have master data")
     told |= {"items": items, "amounts": amounts, "measured": measured}
     if action == "ADD":
         lot, last_day = written.lot()
@@ -193,11 +199,11 @@ def _aggregation(written: Written, told: dict[str, Any]) -> Event:
     if action in ("ADD", "DELETE") and "parentID" not in written.event:
         written.fault("parentID", f"it is missing, and action {action} needs it")
     if action == "ADD" and not (items or amounts or measured):
-        written.fault("childEPCs", "nothing is packed: it is missing, and childQuantityList too")
+        written.fault("childEPCs", "nothing is packed: it is missing, and so is childQuantityList")
     if case is not None and case in items:
         written.fault("childEPCs", f"{case} would be packed into itself")
     if action == "OBSERVE" or case is None:
-        # What happens to a case happens to all that is in it.
+        # An event for a case applies to all of its contents.
         seen = (
             {"items": items, "amounts": amounts, "measured": measured} if case is None else {"items": (case,)}
         )
@@ -217,7 +223,7 @@ def _transformation(written: Written, told: dict[str, Any]) -> Event:
     )
     if not (has_used or has_made) or not (is_part or (has_used and has_made)):
         missing = "outputEPCList" if has_used else "inputEPCList"
-        written.fault(missing, "something is used up, and something made of it: one of both is missing")
+        written.fault(missing, "a transformation needs inputs and outputs, and one of them is missing")
     lot, last_day = written.lot()
     return Transformation(
         **told,
@@ -233,7 +239,7 @@ def _transformation(written: Written, told: dict[str, Any]) -> Event:
 
 
 def _other(written: Written, told: dict[str, Any]) -> Event:
-    """What says which order goods belong to, which sensor is on them, or what a firm made up."""
+    """Parse a transaction, association or custom event as an observation."""
     if "action" in written.event or written.event["type"] in _MEMBERS:
         _action(written)
     name = "childEPCs" if "childEPCs" in written.event else "epcList"
@@ -270,13 +276,13 @@ def _action(written: Written) -> str:
     action = written.text("action")
     if action not in ACTIONS and (action or "action" not in written.event):
         written.fault(
-            "action", f"{said(action)} is none of {', '.join(ACTIONS)}" if action else "it is missing"
+            "action", f"{said(action)} is not one of {', '.join(ACTIONS)}" if action else "it is missing"
         )
     return action
 
 
 def _party(named: dict[str, str]) -> str:
-    """The GLN of who has the goods; where only an owner or a place is named, of that."""
+    """Return the GLN of the possessing party, or else of the owning party or the location."""
     for kind in ("possessing_party", "owning_party", "location"):
         if named.get(kind):
             return gln_at(named[kind])

@@ -1,4 +1,4 @@
-"""One event as it is written: read member by member, while each fault is noted and the rest is read on.
+"""Read the fields of one EPCIS event, recording each fault and continuing.
 
 Source: EPCIS 2.0, section 7.4, and its JSON schema.
 """
@@ -22,7 +22,7 @@ from consilium.formats import dates
 from consilium.ledger.api import Refused
 
 COUNT_MAX: Final = 2**53
-"""Packs in one amount; what counts exactly in every program."""
+"""The maximum quantity, which is the largest integer that every JSON parser represents exactly."""
 _UNIT: Final = re.compile(r"[A-Z0-9]{2,3}")
 _MASTER_DATA: Final = "{urn:epcglobal:cbv:mda}"
 _PRODUCTS: Final = "{https://gs1.org/voc/}"
@@ -30,7 +30,7 @@ _DAY: Final = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})(?:T.*|Z|[+-][0-9]{2}:[0-
 
 
 class Written:
-    """See the module. What is missing or wrong is read as nothing."""
+    """A reader for one event's fields. A missing or invalid field is read as empty."""
 
     def __init__(self, event: Json, place: str, faults: Faults) -> None:
         self.event = event
@@ -38,74 +38,77 @@ class Written:
         self._faults = faults
 
     def fault(self, name: str, text: str) -> None:
-        """Note what is wrong with a member. Its name is said without its namespace."""
+        """Record a fault for a field, naming it without its namespace."""
         self._faults.add(f"{self._place}.{name.rpartition('}')[2]}", text)
 
     def text(self, name: str) -> str:
-        """A text, or nothing."""
+        """Return a text field, or an empty string."""
         value = self.event.get(name)
         if value is None:
             return ""
         if not isinstance(value, str) or not value.strip():
-            self.fault(name, f"{said(value)} is no text")
+            self.fault(name, f"{said(value)} is not a text")
             return ""
         return value.strip()
 
     def uri(self, name: str) -> str:
-        """A URI, or nothing."""
+        """Return a URI field, or an empty string."""
         text = self.text(name)
         if text and not is_uri(text):
-            self.fault(name, f"{said(text)} is no URI")
+            self.fault(name, f"{said(text)} is not a URI")
         return text
 
     def word(self, name: str, vocabulary: Vocabulary) -> str:
-        """A word of a vocabulary, or a firm's own URI, or nothing."""
+        """Return a vocabulary term or a custom URI, or an empty string."""
         text = self.text(name)
         return self._word(name, text, vocabulary) if text else ""
 
     def moment(self, name: str) -> int:
-        """Milliseconds since 1970 of a time that must be there."""
+        """Return a required timestamp in milliseconds since 1970."""
         text = self.text(name)
         ms = ms_of(text) if text else None
         if ms is None and (text or name not in self.event):
             self.fault(
-                name, f"{said(text)} is no date with a time and an offset" if text else "it is missing"
+                name, f"{said(text)} is not a date with a time and an offset" if text else "it is missing"
             )
         return ms or 0
 
     def require_offset(self, name: str) -> None:
-        """The offset of the clocks on the spot must be there."""
+        """Record a fault unless the field is a valid time zone offset."""
         text = self.text(name)
         if text and not is_offset(text):
-            self.fault(name, f"{said(text)} is no offset as in +01:00")
+            self.fault(name, f"{said(text)} is not an offset such as +01:00")
         elif name not in self.event:
             self.fault(name, "it is missing")
 
     def key(self, name: str) -> Key | None:
-        """What one URI names, or nothing."""
+        """Return the key that a URI field identifies, or None."""
         text = self.text(name)
         return self._key(name, text) if text else None
 
     def keys(self, name: str) -> tuple[Key, ...]:
-        """What a list of URIs names, each thing once. The same text twice is a fault; one thing may have two names."""
+        """Return the distinct keys in a list of URIs.
+
+        A repeated URI is a fault, but two notations of one key are not.
+        """
         seen: dict[str, Key | None] = {}
         for number, text in enumerate(self._list(name)):
             if not isinstance(text, str):
-                self.fault(f"{name}[{number}]", f"{said(text)} is no text")
+                self.fault(f"{name}[{number}]", f"{said(text)} is not a text")
             elif text in seen:
-                self.fault(f"{name}[{number}]", f"{said(text)} is in the list already")
+                self.fault(f"{name}[{number}]", f"{said(text)} is already in the list")
             else:
                 seen[text] = self._key(f"{name}[{number}]", text)
         return tuple(dict.fromkeys(key for key in seen.values() if key is not None))
 
     def amounts(self, name: str) -> tuple[tuple[Amount, ...], tuple[Measured, ...]]:
-        """Amounts of lots and products, each once: what is counted, and what is measured."""
+        """Return a quantity list's counted and measured amounts, summed for each lot or product."""
         found: dict[tuple[Key, str], Decimal | None] = {}
         seen: set[str] = set()
         for number, one in enumerate(self._objects(name)):
             text = repr(sorted(one.event.items()))
             if text in seen:
-                self.fault(f"{name}[{number}]", "the same is in the list already")
+                self.fault(f"{name}[{number}]", "the same entry is already in the list")
             seen.add(text)
             if "epcClass" not in one.event:
                 one.fault("epcClass", "it is missing")
@@ -123,7 +126,7 @@ class Written:
         return tuple(counted), tuple(measured)
 
     def typed(self, name: str, item: str, vocabulary: Vocabulary, needs_type: bool) -> dict[str, str]:
-        """A list of texts that have types, by type; of several of one type, the first."""
+        """Return a list of typed values as a mapping by type, keeping the first value of each type."""
         found: dict[str, str] = {}
         for one in self._objects(name):
             text = one.text(item)
@@ -138,7 +141,7 @@ class Written:
         return found
 
     def point(self, name: str) -> str:
-        """The GLN of a place, or nothing where it is named otherwise."""
+        """Return a location's GLN, or an empty string if it has another kind of identifier."""
         if name not in self.event:
             return ""
         inner = self.inner(name)
@@ -150,36 +153,36 @@ class Written:
         return gln_at(text) if text and inner.key("id") is not None else ""
 
     def inner(self, name: str) -> Written | None:
-        """An object within it, or nothing."""
+        """Return a reader for a nested object, or None."""
         value = self.event.get(name)
         if value is None:
             return None
         if not isinstance(value, dict):
-            self.fault(name, f"{said(value)} is no object")
+            self.fault(name, f"{said(value)} is not an object")
             return None
         return Written(value, f"{self._place}.{name}", self._faults)
 
     def words(self, name: str, vocabulary: Vocabulary) -> tuple[str, ...]:
-        """A list of words of a vocabulary."""
+        """Return a list of vocabulary terms."""
         found = []
         for number, text in enumerate(self._list(name)):
             here = f"{name}[{number}]"
             if isinstance(text, str):
                 found.append(self._word(here, text, vocabulary))
             else:
-                self.fault(here, f"{said(text)} is no text")
+                self.fault(here, f"{said(text)} is not a text")
         return tuple(found)
 
     def uris(self, name: str) -> tuple[str, ...]:
-        """A list of URIs."""
+        """Return a list of URIs."""
         found = self._list(name)
         for number, text in enumerate(found):
             if not isinstance(text, str) or not is_uri(text.strip()):
-                self.fault(f"{name}[{number}]", f"{said(text)} is no URI")
+                self.fault(f"{name}[{number}]", f"{said(text)} is not a URI")
         return tuple(str(one).strip() for one in found)
 
     def lot(self) -> tuple[str, date | None]:
-        """The lot number and the last day that its maker gave to what came into being."""
+        """Return the lot number and expiry date from the event's master data (ILMD)."""
         data = self.inner("ilmd")
         if data is None:
             return "", None
@@ -205,23 +208,23 @@ class Written:
             return dates.parse_day(day[1] if day else "")
         except ValueError:
             if text:
-                self.fault(name, f"{said(text)} is no day as in 2028-02-29")
+                self.fault(name, f"{said(text)} is not a date such as 2028-02-29")
             return None
 
     def _quantity(self) -> tuple[Decimal | None, str]:
         unit = self.text("uom")
         if unit and not _UNIT.fullmatch(unit):
-            self.fault("uom", f"{said(unit)} is no unit of UN/CEFACT, as in KGM")
+            self.fault("uom", f"{said(unit)} is not a UN/CEFACT unit such as KGM")
         value = self.event.get("quantity")
         if value is None:
             return None, unit
         if isinstance(value, bool) or not isinstance(value, int | Decimal):
-            self.fault("quantity", f"{said(value)} is no number")
+            self.fault("quantity", f"{said(value)} is not a number")
             return None, unit
         if not 0 <= value <= COUNT_MAX:
-            self.fault("quantity", f"{said(value)} is no amount of anything")
+            self.fault("quantity", f"{said(value)} is negative or too large")
         elif not unit and value != int(value):
-            self.fault("quantity", f"{said(value)} packs: without a unit, whole ones are counted")
+            self.fault("quantity", f"{said(value)} packs: a quantity without a unit must be a whole number")
         else:
             return Decimal(value), unit
         return None, unit
@@ -236,7 +239,7 @@ class Written:
     def _word(self, name: str, text: str, vocabulary: Vocabulary) -> str:
         word = vocabulary.word(text)
         if word is None:
-            self.fault(name, f"{said(text)} is no word of the Core Business Vocabulary")
+            self.fault(name, f"{said(text)} is not a term of the Core Business Vocabulary")
         return word or ""
 
     def _list(self, name: str) -> list[Any]:
@@ -244,7 +247,7 @@ class Written:
         if value is None:
             return []
         if not isinstance(value, list):
-            self.fault(name, f"{said(value)} is no list")
+            self.fault(name, f"{said(value)} is not a list")
             return []
         return value
 
@@ -253,11 +256,11 @@ class Written:
             if isinstance(one, dict):
                 yield Written(one, f"{self._place}.{name}[{number}]", self._faults)
             else:
-                self.fault(f"{name}[{number}]", f"{said(one)} is no object")
+                self.fault(f"{name}[{number}]", f"{said(one)} is not an object")
 
 
 def key_at(uri: object) -> Key | None:
-    """What a URI names, or nothing where it is none."""
+    """Return the key that a URI identifies, or None if it is invalid."""
     try:
         return identified(uri) if isinstance(uri, str) else None
     except Refused:
@@ -265,6 +268,6 @@ def key_at(uri: object) -> Key | None:
 
 
 def gln_at(uri: str) -> str:
-    """The GLN of a party or a place, or nothing where it is named otherwise."""
+    """Return the GLN of a party or location, or an empty string if the URI is not a GLN."""
     key = key_at(uri)
     return key.gln if isinstance(key, Party | Place) else ""

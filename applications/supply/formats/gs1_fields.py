@@ -1,4 +1,4 @@
-"""The fields of a code by GS1's application identifiers, and what they name together.
+"""Combine a code's fields, indexed by GS1 application identifier, into a key.
 
 Source: GS1 General Specifications, chapter 3.
 """
@@ -45,11 +45,11 @@ PRIMARY: Final = (
     "8003",
     "8004",
 )
-"""Those that name something by themselves."""
+"""The application identifiers that are primary keys."""
 
 
 def joined(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Fields by application identifier. Raises Refused `supply.bad_code` where one has two values."""
+    """Collect fields by application identifier. Raises Refused `supply.bad_code` if one has two values."""
     found: dict[str, str] = {}
     for name, value in pairs:
         if found.setdefault(name, value) != value:
@@ -58,9 +58,10 @@ def joined(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 def key_of(fields: Mapping[str, str]) -> Key:
-    """What fields by application identifier name together. Dates and weights among them are passed over.
+    """Return the key that the fields identify, ignoring dates and weights.
 
-    Raises Refused `supply.no_key`, `supply.bad_check_digit`, `supply.bad_code`, `supply.too_long`, `supply.too_short`.
+    Raises Refused `supply.no_key`, `supply.bad_check_digit`, `supply.bad_code`, `supply.too_long`,
+    `supply.too_short`.
     """
     if "01" in fields and "235" not in fields:
         product = gtin(fields["01"])

@@ -1,4 +1,4 @@
-"""What is wrong with a document, all of it at once: who corrects it does not want to send it ten times."""
+"""Collect all faults of a document, so that its author can correct them in one pass."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from consilium.applications.supply.errors import BAD_DOCUMENT
 from consilium.ledger.api import Refused
 
 FAULTS_MAX: Final = 1_000
-"""Of one document. A program that writes one thing wrong writes it wrong in every event."""
+"""The maximum number of faults for one document. A faulty exporter repeats its mistake in every event."""
 FAULTS_SAID_MAX: Final = 12
-"""In the message; `NotValid.faults` has them all."""
+"""The maximum number of faults in the message. `NotValid.faults` has all of them."""
 SAID_CHARS_MAX: Final = 120
-"""Of a value that a message repeats."""
+"""The maximum length of a value that a message quotes."""
 
 
 class Fault(NamedTuple):
-    """Where, as in `eventList[3].action`, and what is wrong there."""
+    """A fault's path, such as `eventList[3].action`, and its description."""
 
     place: str
     text: str
@@ -26,7 +26,7 @@ class Fault(NamedTuple):
 
 
 class NotValid(Refused):
-    """The refusal of a document, with each of its faults."""
+    """The error for an invalid document, with all of its faults."""
 
     def __init__(self, faults: list[Fault]) -> None:
         self.faults = tuple(faults)
@@ -37,24 +37,24 @@ class NotValid(Refused):
 
 
 class Faults:
-    """Those found so far."""
+    """The faults that have been found in a document so far."""
 
     def __init__(self) -> None:
         self.found: list[Fault] = []
 
     def add(self, place: str, text: str) -> None:
-        """Raises NotValid where there are too many to go on."""
+        """Record a fault. Raises NotValid when the limit is reached."""
         self.found.append(Fault(place, text))
         if len(self.found) >= FAULTS_MAX:
             raise NotValid(self.found)
 
     def require_none(self) -> None:
-        """Raises NotValid where there are any."""
+        """Raise NotValid if any fault has been recorded."""
         if self.found:
             raise NotValid(self.found)
 
 
 def said(value: object) -> str:
-    """A value as a message repeats it."""
+    """Quote a value for a message, truncating it if it is long."""
     text = value if isinstance(value, str) else str(value)
     return repr(text if len(text) <= SAID_CHARS_MAX else text[:SAID_CHARS_MAX] + "…")

@@ -1,11 +1,11 @@
-"""What a scanner reads off a package, as its fields: GS1's element strings, and the German code of IFA.
+"""Parse scanner output into fields: GS1 element strings and the German IFA code.
 
-    0109521001123457211001<GS>1728022910LA26        between fields stands FNC1, which scanners send as GS (1D)
-    (01)09521001123457(21)1001(17)280229            as it is printed beside the code, and as people type it
-    [)><RS>06<GS>9N111234567842<GS>S1001…           the same with a pharmacy product number (PPN)
+    0109521001123457211001<GS>1728022910LA26        FNC1 separates fields, and scanners send it as GS (1D)
+    (01)09521001123457(21)1001(17)280229            the human-readable form, as printed and typed
+    [)><RS>06<GS>9N111234567842<GS>S1001…           a code with a pharmacy product number (PPN)
 
-Keyboards, spreadsheets and forms write that GS in ways of their own, or lose it. Two fields that ran into each other
-are refused where that shows: a wrong serial number would make a sound pack a false one.
+Keyboards, spreadsheets and forms encode GS in various ways or drop it. Merged fields are rejected if they can be
+detected, because a wrong serial number would make a genuine pack look falsified.
 
 Sources: GS1 General Specifications, chapter 3 and figure 7.8.5-2; IFA, Coding of Medicinal Products 2.11.
 """
@@ -31,21 +31,21 @@ from consilium.applications.supply.model.gs1_keys import check_digit
 
 GS: Final = "\x1d"
 _SYMBOLOGY: Final = re.compile(r"\A\][A-Za-z][0-9]")
-"""What scanners put before a code to say which kind it was: `]d2`, `]C1`, `]Q3`."""
+"""Matches the symbology identifier that scanners prepend, such as `]d2`, `]C1` or `]Q3`."""
 _SAID: Final = re.compile(
     r"[<\[{(](?:GS|FNC1|F1|0?x?1D)[>\]})]|\\x1d|\\u001d|_x001D_|%1D|&#(?:29|x1D);|\^\]|\N{SYMBOL FOR GROUP SEPARATOR}",
     re.IGNORECASE,
 )
-"""GS as screens, logs, JSON, Excel, web forms and terminals write it."""
+"""Matches the notations for GS in screens, logs, JSON, Excel, web forms and terminals."""
 _STRANGE: Final = re.compile(r"[\s#$@\[\\\]^`{|}~\x00-\x1f]+")
-"""No field has these characters: a scanner that was set to send one means FNC1."""
+"""Matches characters that no field may contain, which a scanner can be configured to send for FNC1."""
 _BRACKETED: Final = re.compile(r"\(([0-9]{2,4})\)")
 
 _FIXED: Final = {"00": 18, "01": 14, "02": 14, "03": 14, "04": 16, "20": 2, "41": 13} | {
     **{f"{one}": 6 for one in range(11, 20)},
     **{f"{one}": 6 for one in range(31, 37)},
 }
-"""Characters of a value by the first two digits of its identifier: these fields end without a separator."""
+"""The lengths of fixed-length fields, which need no separator, by the first two digits of their identifier."""
 _IDENTIFIER_DIGITS: Final = {
     **{f"{one:02}": 2 for one in (*range(23), 30, 37, *range(90, 100))},
     **dict.fromkeys(("23", "24", "25", "40", "41", "42", "71"), 3),
@@ -70,7 +70,7 @@ _IFA_FIELDS: Final = {"9N": "PPN", "8P": "01", "1T": "10", "S": "21", "D": "17",
 
 
 def fields_of(text: str) -> dict[str, str]:
-    """What a scanner sent, by application identifier; a pharmacy product number is under `PPN`.
+    """Return a scan's fields by application identifier. A pharmacy product number has the key `PPN`.
 
     Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`, `supply.lost_separator`.
     """
@@ -92,7 +92,7 @@ def _elements(text: str) -> Iterator[tuple[str, str]]:
         digits = _IDENTIFIER_DIGITS.get(text[:2], 0)
         name, rest = text[:digits], text[digits:]
         if not digits or not name.isdigit():
-            raise BAD_CODE(f"no field of GS1 begins with {text[:4]!r}")
+            raise BAD_CODE(f"no GS1 field begins with {text[:4]!r}")
         fixed = _FIXED.get(name[:2])
         if fixed is None:
             value, _, text = rest.partition(GS)
@@ -123,7 +123,7 @@ def _of_length(name: str, value: str) -> str:
 
 
 def _require_separators(found: dict[str, str]) -> None:
-    """Where a serial or lot number goes on with the last day that no other field says, its separator was lost."""
+    """Detect a lost separator: a serial or lot number that runs on into an otherwise missing expiry date."""
     for name in ("10", "21"):
         value = found.get(name, "")
         if any(_LAST_DAY.fullmatch(value, start) for start in range(1, len(value) - 7)):
@@ -136,24 +136,27 @@ def _require_separators(found: dict[str, str]) -> None:
 def _ifa_fields(text: str) -> Iterator[tuple[str, str]]:
     for part in re.split("[\x1d\x1e\x04]+", text):
         name = next((one for one in _IFA_FIELDS if part.startswith(one)), None)
-        if name is not None:  # others say nothing of what the pack is
+        if name is not None:  # other fields do not identify the pack
             value = part[len(name) :]
             identifier = _IFA_FIELDS[name]
             yield identifier, value[2:] if name == "16D" else _of_length(identifier, value)
 
 
 def pzn_of(ppn: str) -> str:
-    """The German product number of 8 digits in a PPN. Raises Refused `supply.bad_code`, `supply.bad_check_digit`."""
+    """Return the 8-digit German product number (PZN) in a PPN.
+
+    Raises Refused `supply.bad_code`, `supply.bad_check_digit`.
+    """
     if not re.fullmatch(r"11[0-9]{10}", ppn):
-        raise BAD_CODE(f"{ppn[:40]!r} is no German pharmacy product number (PPN)")
+        raise BAD_CODE(f"{ppn[:40]!r} is not a German pharmacy product number (PPN)")
     total = sum(weight * ord(one) for weight, one in enumerate(ppn[:-2], 2)) % 97
     if int(ppn[-2:]) != total:
-        raise BAD_CHECK_DIGIT(f"PPN {ppn} ends in {ppn[-2:]}; after the others comes {total:02}")
+        raise BAD_CHECK_DIGIT(f"PPN {ppn} ends in {ppn[-2:]}, but its check digits should be {total:02}")
     return ppn[2:10]
 
 
 def gtin_of(pzn: str) -> str:
-    """The GTIN under which GS1 knows a German product number (NTIN): packs bear the one or the other."""
+    """Return the GTIN (NTIN) for a German product number. A pack may carry either of them."""
     plain = "04150" + pzn
     return plain + check_digit(plain)
 
@@ -162,10 +165,12 @@ def gtin_of(pzn: str) -> str:
 
 
 def day_of(text: str, today: date) -> date:
-    """A date of six digits, YYMMDD; day 00 is the last of the month. The century is the one that brings the year within
-    49 years before and 50 after today's. Raises Refused `supply.bad_date`."""
+    """Parse a YYMMDD date, in which day 00 is the last of the month. Raises Refused `supply.bad_date`.
+
+    The century is chosen so that the year is at most 49 years in the past or 50 in the future.
+    """
     if not re.fullmatch(r"[0-9]{6}", text):
-        raise BAD_DATE(f"{text[:40]!r} is no date as in 280229")
+        raise BAD_DATE(f"{text[:40]!r} is not a date such as 280229")
     year, month, day = today.year - today.year % 100 + int(text[:2]), int(text[2:4]), int(text[4:])
     if year - today.year > 50:
         year -= 100

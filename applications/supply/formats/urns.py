@@ -1,4 +1,4 @@
-"""EPC URNs, as in `urn:epc:id:sgtin:9521001.012345.1001`: how EPCIS has named things for twenty years.
+"""Parse EPC URNs such as `urn:epc:id:sgtin:9521001.012345.1001`, the traditional identifiers of EPCIS.
 
 Source: EPC Tag Data Standard 2.0, section 6.
 """
@@ -32,14 +32,16 @@ from consilium.applications.supply.model.gs1_keys import (
 
 
 class _Scheme(msgspec.Struct, frozen=True):
-    """How a scheme writes a key: the application identifier, how many digits stand before the check digit, and whether
-    the first digit of the reference goes before the company prefix."""
+    """The layout of an EPC scheme: its application identifier and the number of digits before the check digit.
+
+    `is_turned` means that the first digit of the reference goes before the company prefix.
+    """
 
     code: str
     digits: int = 0
     is_turned: bool = False
     serial: str = ""
-    """The application identifier of what follows the number; nothing where it is part of the number's own."""
+    """The application identifier of the serial part, or empty if that is part of the number itself."""
 
 
 _SCHEMES: Final = {
@@ -63,14 +65,17 @@ _SCHEMES: Final = {
 _URN: Final = re.compile(r"urn:epc:(id|class|idpat):([a-z]+):([^.]*)\.([^.]*)(?:\.(.*))?", re.IGNORECASE)
 _PREFIX_DIGITS: Final = range(6, 13)
 _WHOLE_KIND: Final = "*"
-"""What stands for the serial number where all things of a kind are meant."""
+"""The wildcard that replaces the serial number in a pattern for a whole class."""
 
 
 def of_urn(text: str) -> Key:
-    """What an EPC URN names. Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`."""
+    """Return the key that an EPC URN identifies.
+
+    Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`.
+    """
     parts = _URN.fullmatch(text)
     if parts is None:
-        raise BAD_CODE(f"{text[:80]!r} is no EPC URN")
+        raise BAD_CODE(f"{text[:80]!r} is not an EPC URN")
     form, name, prefix, reference, serial = parts.groups("")
     name = name.lower()
     scheme = _SCHEMES.get(name)
@@ -99,7 +104,7 @@ def of_urn(text: str) -> Key:
 
 
 def _other(scheme: _Scheme, known: str, serial: str) -> Other:
-    if scheme.code == "8006":  # a piece of a set: its place and their count belong to the number
+    if scheme.code == "8006":  # a piece of a set: its index and the total are part of the number
         piece, total, serial = (*serial.split(".", 2), "", "")[:3]
         known, serial = known + piece + total, serial.removesuffix(_WHOLE_KIND)
     elif scheme.code == "8003":
@@ -111,16 +116,16 @@ def _other(scheme: _Scheme, known: str, serial: str) -> Other:
 
 def _with_prefix(prefix: str, reference: str) -> str:
     if not (prefix.isascii() and prefix.isdigit()) or len(prefix) not in _PREFIX_DIGITS:
-        raise BAD_CODE(f"{prefix[:40]!r} is no company prefix of 6 to 12 digits")
+        raise BAD_CODE(f"{prefix[:40]!r} is not a company prefix of 6 to 12 digits")
     return prefix + reference
 
 
 @lru_cache(maxsize=4_096)
 def _from_prefix(prefix: str, reference: str, digits: int, is_turned: bool) -> str:
-    """The number as it is printed: with its check digit, and no sign of where the company prefix ends."""
+    """Return the printed form of the number, with its check digit and without a separator after the company prefix."""
     both = _with_prefix(prefix, reference)
     if not (both.isascii() and both.isdigit()):
-        raise BAD_CODE(f"{prefix}.{reference[:40]} has other characters than digits")
+        raise BAD_CODE(f"{prefix}.{reference[:40]} must contain only digits")
     if len(both) != digits:
         refusal = TOO_SHORT if len(both) < digits else TOO_LONG
         raise refusal(f"{prefix}.{reference} has {len(both)} digits, not {digits}: leading zeros count here")
