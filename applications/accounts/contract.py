@@ -204,7 +204,7 @@ class Pledge(codec.Wire, frozen=True):
 
 
 class Collect(codec.Wire, frozen=True):
-    """`accounts.collect`: the receiver collects a pledge before it expires, consuming the attestation about `subject`."""
+    """`accounts.collect`: the receiver collects a pledge before expiry, consuming the attestation about `subject`."""
 
     hold: fields.Id
     subject: fields.Id

@@ -422,7 +422,7 @@ class Book:
         self._later += _ended(thing)
 
     async def refused(self, thing: bytes) -> None:
-        """Remove an object's rejected or expired outbox entry, and the object too if that entry would have created it."""
+        """Remove an object's rejected or expired outbox entry, and the object if that entry would have created it."""
         never = " OR ".join(f"id IN (SELECT id FROM {table} WHERE NOT taken)" for table in _THINGS)
         gone = f"DELETE FROM names WHERE id = ? AND ({never})"
         drops = [(f"DELETE FROM {table} WHERE id = ? AND NOT taken", (thing,)) for table in _THINGS]

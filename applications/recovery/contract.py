@@ -74,7 +74,7 @@ class CompleteRecovery(codec.Wire, frozen=True):
 
 
 class Recovery(codec.Wire, frozen=True):
-    """A recovery proposal. `approved_by` starts with the proposer, and `ready_ms` is None until enough have approved."""
+    """A recovery proposal. `approved_by` starts with the proposer, and `ready_ms` is None until enough approve."""
 
     key: fields.SigningKey
     encryption_key: fields.EncryptionKey

@@ -36,7 +36,7 @@ def read_replies(raw: bytes) -> list[Reply]:
 
 
 def read_remittances(raw: bytes) -> list[Remittance]:
-    """Parse every PaymentReconciliation, merged with its PaymentNotices, and every notice that has no reconciliation."""
+    """Parse every PaymentReconciliation, merged with its PaymentNotices, and every standalone notice."""
     source = Source(raw)
     payments = source.resources("PaymentReconciliation")
     notices: dict[int, list[Resource]] = {id(one.found): [] for one in payments}

@@ -161,7 +161,7 @@ class Billing:
     # --- a claim's prerequisites --------------------------------------------------------------------------------------
 
     async def _cover(self, about: About, bill: Bill) -> KnownCover:
-        """Return the latest version of the claim's coverage, after checking that it covers the patient and the dates."""
+        """Return the latest version of the claim's coverage, after checking that it covers the patient and dates."""
         known = coverage_match.meant(about.covers, about.linked, bill)
         newer = await client.coverage(self.session, known.view, known.version + 1)
         if newer is not None:

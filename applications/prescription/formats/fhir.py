@@ -85,7 +85,7 @@ class Dispensed:
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """A parsed Task: another system's status for a prescription, or a request such as `claim` or `release` in `text`."""
+    """A parsed Task: another system's prescription status, or a request such as `claim` or `release` in `text`."""
 
     id: str
     status: str

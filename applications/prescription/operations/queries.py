@@ -71,7 +71,7 @@ class Found:
 
     @property
     def noted(self) -> Fraction | None:
-        """The exact dispensed quantity from the note, or None if the note is unreadable or disagrees with the ledger."""
+        """The exact dispensed quantity from the note, or None if it is unreadable or disagrees with the ledger."""
         if self.text is None:
             return None
         note = self.note or Note()
@@ -81,7 +81,7 @@ class Found:
 
     @property
     def given(self) -> Fraction | None:
-        """The dispensed quantity, including any excess: from the note if it is consistent, otherwise from the ledger."""
+        """The dispensed quantity, including any excess: from the note if it is consistent, or else from the ledger."""
         if self.text is None:
             return None
         noted = self.noted

@@ -1,24 +1,10 @@
-"""What happened to packs, cases and lots, whichever form of EPCIS told it: a type for each thing to decide.
+"""Supply chain events for packs, cases and lots, independent of the EPCIS version that reported them.
 
-What a document calls it, and what it is here (`kinds.py` decides, from action, business step and disposition):
+There is one type for each distinct effect. `event_kinds.py` chooses it from the action, business step and
+disposition.
 
-    Commissioning     packs exist from here on, under the numbers that their maker gave them
-    Packing           something went into a case; whatever happens to the case happens to it
-    Unpacking         something came out of a case, or all of it
-    Shipping          its holder sends it to somebody, or back
-    VoidShipping      what was sent did not leave after all
-    Receiving         its receiver takes it over
-    Dispensing        a patient got it
-    Decommissioning   its number is taken out: the pack is out of trade
-    Destroying        it exists no more
-    Transformation    it was used up, and something else was made of it
-    Recall            its maker calls back a lot, or takes that back
-    Hold              it may not be given to anybody, for a reason such as `stolen`, or may be again
-    ErrorDeclaration  an event that was sent before did not happen like that
-    Observation       somebody saw it: nothing changes
-
-Parties and places are GLNs of 13 digits, whether a document calls them PGLN or SGLN: some partners name a firm by its
-warehouse.
+Parties and locations are 13-digit GLNs, whether a document gives them as PGLN or SGLN, because some partners
+identify a company by its warehouse.
 """
 
 from __future__ import annotations
@@ -33,16 +19,16 @@ from consilium.applications.supply.model.gs1_keys import Key
 
 
 class Amount(msgspec.Struct, frozen=True):
-    """So much of a lot or a product, where packs are not told apart."""
+    """A quantity of a lot or product whose packs are not identified individually."""
 
     of: Key
-    """A lot or a product; a kind of crate is neither."""
+    """The lot or product. It can also be another class of object, such as a type of crate."""
     count: int | None = None
-    """Packs; None is all that there is."""
+    """The number of packs, or None for all that are available."""
 
 
 class Measured(msgspec.Struct, frozen=True):
-    """So much of a lot or a product, in a unit of UN/CEFACT such as `KGM`: no number of packs."""
+    """A quantity of a lot or product in a UN/CEFACT unit such as `KGM`, as opposed to a number of packs."""
 
     of: Key
     quantity: Decimal
@@ -50,53 +36,53 @@ class Measured(msgspec.Struct, frozen=True):
 
 
 class Common(msgspec.Struct, frozen=True, kw_only=True):
-    """What every event says."""
+    """The fields that all events share."""
 
     number: int
-    """Its place in the document, from 0."""
+    """The event's zero-based index in its document."""
     id: str
-    """As its sender named it; without a name, the hash."""
+    """The sender's event id, or else the event hash."""
     hash: str
-    """The event hash of CBV 2.0: the same for one event, however it is written."""
+    """The CBV 2.0 event hash, which is the same for every notation of the event."""
     time_ms: int
-    """When it happened, in milliseconds since 1970."""
+    """The event time in milliseconds since 1970."""
     place: str = ""
-    """The GLN of where it happened, which tells who did it."""
+    """The GLN of the event's location, which identifies the acting institution."""
     items: tuple[Key, ...] = ()
-    """Packs, cases and whatever else has a number of its own."""
+    """The packs, cases and other individually identified objects."""
     amounts: tuple[Amount, ...] = ()
-    """What is counted."""
+    """The quantities that are counted in packs."""
     measured: tuple[Measured, ...] = ()
-    """What is weighed or poured."""
+    """The quantities that are measured by weight or volume."""
     step: str = ""
-    """The business step, in CBV's bare word or a firm's URI."""
+    """The business step, as a bare CBV term or a custom URI."""
     disposition: str = ""
-    """The state afterwards, likewise."""
+    """The resulting disposition, as a bare CBV term or a custom URI."""
 
 
 class Commissioning(Common, frozen=True, kw_only=True):
-    """See the module."""
+    """Packs were created with the serial numbers that their manufacturer assigned."""
 
     lot: str = ""
     last_day: date | None = None
     by_count: bool = False
-    """Whether packs with serial numbers are counted until they are sold. No document says so: their maker does."""
+    """Whether serialised packs are tracked by quantity until sale. The manufacturer chooses this outside of EPCIS."""
 
 
 class Packing(Common, frozen=True, kw_only=True):
-    """`items` and `amounts` went into `case`."""
+    """`items` and `amounts` were packed into `case`. Later events for the case apply to its contents."""
 
     case: Key
 
 
 class Unpacking(Common, frozen=True, kw_only=True):
-    """`items` and `amounts` came out of `case`; without any, everything did."""
+    """`items` and `amounts` were unpacked from `case`. If both are empty, everything was unpacked."""
 
     case: Key
 
 
 class Shipping(Common, frozen=True, kw_only=True):
-    """`sender` and `receiver` are GLNs, or nothing where the document does not say."""
+    """The holder shipped or returned goods. `sender` and `receiver` are GLNs, or empty if they are not stated."""
 
     sender: str = ""
     receiver: str = ""
@@ -104,33 +90,33 @@ class Shipping(Common, frozen=True, kw_only=True):
 
 
 class VoidShipping(Common, frozen=True, kw_only=True):
-    """See the module."""
+    """A shipment was cancelled, and the goods did not leave."""
 
 
 class Receiving(Common, frozen=True, kw_only=True):
-    """`sender` is a GLN, or nothing where the document does not say."""
+    """The receiver accepted shipped goods. `sender` is a GLN, or empty if it is not stated."""
 
     sender: str = ""
     is_return: bool = False
 
 
 class Dispensing(Common, frozen=True, kw_only=True):
-    """See the module."""
+    """Packs were dispensed or sold to a patient."""
 
     is_part: bool = False
-    """Whether some of each pack stays."""
+    """Whether only part of each pack was dispensed."""
 
 
 class Decommissioning(Common, frozen=True, kw_only=True):
-    """See the module."""
+    """Packs were taken out of circulation, and their serial numbers are no longer active."""
 
 
 class Destroying(Common, frozen=True, kw_only=True):
-    """See the module."""
+    """Packs were destroyed."""
 
 
 class Transformation(Common, frozen=True, kw_only=True):
-    """`items` and `amounts` were used up."""
+    """`items` and `amounts` were consumed to make other goods."""
 
     made: tuple[Key, ...] = ()
     made_amounts: tuple[Amount, ...] = ()
@@ -140,27 +126,29 @@ class Transformation(Common, frozen=True, kw_only=True):
 
 
 class Recall(Common, frozen=True, kw_only=True):
-    """See the module."""
+    """The manufacturer recalled a lot, or withdrew the recall (`is_lifted`)."""
 
     is_lifted: bool = False
 
 
 class Hold(Common, frozen=True, kw_only=True):
-    """`reason` is a disposition of CBV, such as `stolen`."""
+    """Packs were blocked, or unblocked (`is_lifted`). `reason` is a CBV disposition such as `stolen`."""
 
     reason: str
     is_lifted: bool = False
 
 
 class Correction(Common, frozen=True, kw_only=True):
-    """Packs that were never made, or never sold, as somebody says who has them in hand. Documents declare the event
-    wrong that said so."""
+    """A manual correction which says that packs were never made or never sold.
+
+    EPCIS uses error declarations for this.
+    """
 
     of: Literal["making", "selling"]
 
 
 class Observation(Common, frozen=True, kw_only=True):
-    """See the module."""
+    """An event that changes nothing, such as a sighting of goods."""
 
 
 Event: TypeAlias = (
@@ -182,16 +170,16 @@ Event: TypeAlias = (
 
 
 class ErrorDeclaration(msgspec.Struct, frozen=True, kw_only=True):
-    """`event` is told again as it was sent before, with the same id and hash, and did not happen like that."""
+    """A retraction of an earlier event. `event` repeats that event with the same id and hash."""
 
     event: Event
     declared_ms: int
     reason: str = ""
-    """`did_not_occur` or `incorrect_data`, or what else was written."""
+    """`did_not_occur`, `incorrect_data` or a custom reason."""
     instead: tuple[str, ...] = ()
-    """The ids of the events that hold in its place."""
+    """The ids of the corrective events."""
 
     @property
     def number(self) -> int:
-        """Its place in the document, from 0."""
+        """The declaration's zero-based index in its document."""
         return self.event.number

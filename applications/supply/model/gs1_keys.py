@@ -1,8 +1,8 @@
-"""What GS1 keys name, in one form, whatever they came in.
+"""Canonical GS1 keys, independent of the notation that they arrived in.
 
-An EPC URN says how long its maker's company prefix is, a GTIN does not. So the canonical form has none: a number with
-its check digit, as it is printed, and what tells one thing from others of its kind. `str(key)` is that form, the path
-of a GS1 Digital Link. Serial and lot numbers keep upper and lower case, which tell two packs apart.
+An EPC URN shows the length of the company prefix but a GTIN does not, so the canonical form omits it. It consists
+of the printed number with its check digit and any serial or lot number. `str(key)` returns it as a GS1 Digital Link
+path. Serial and lot numbers are case-sensitive.
 
 Source: GS1 General Specifications.
 """
@@ -27,20 +27,20 @@ LOT_CHARS_MAX: Final = 20
 PART_CHARS_MAX: Final = 20
 
 _WRITTEN: Final = re.compile(r"[!\"%&'()*+,\-./0-9:;<=>?A-Z_a-z]+")
-"""What serial and lot numbers consist of: GS1's character set 82."""
+"""The characters that are allowed in serial and lot numbers: GS1 character set 82."""
 
 
 class Key(msgspec.Struct, frozen=True):
-    """What a code names. Two are equal if they name the same thing."""
+    """The object that a code identifies. Two keys are equal if they identify the same object."""
 
     @property
     def path(self) -> str:
-        """The canonical form, as in `01/09521001123457/21/1001`."""
+        """The canonical form, such as `01/09521001123457/21/1001`."""
         raise NotImplementedError
 
     @property
     def link(self) -> str:
-        """The same as a web address on GS1's own site."""
+        """The key as a GS1 Digital Link on GS1's own domain."""
         return SITE + self.path
 
     def __str__(self) -> str:
@@ -48,7 +48,7 @@ class Key(msgspec.Struct, frozen=True):
 
 
 class Product(Key, frozen=True, tag="product"):
-    """All packs of one product: a GTIN of 14 digits."""
+    """A product, identified by a 14-digit GTIN."""
 
     gtin: str
 
@@ -58,7 +58,7 @@ class Product(Key, frozen=True, tag="product"):
 
 
 class Lot(Key, frozen=True, tag="lot"):
-    """What was made together."""
+    """A production batch of a product, identified by GTIN and lot number."""
 
     gtin: str
     lot: str
@@ -69,7 +69,7 @@ class Lot(Key, frozen=True, tag="lot"):
 
 
 class Pack(Key, frozen=True, tag="pack"):
-    """One package, or one device, with a serial number of its own."""
+    """One pack or device, identified by GTIN and serial number."""
 
     gtin: str
     serial: str
@@ -80,7 +80,7 @@ class Pack(Key, frozen=True, tag="pack"):
 
 
 class Case(Key, frozen=True, tag="case"):
-    """A case, a pallet or whatever else is moved as one: an SSCC of 18 digits."""
+    """A case, pallet or other logistic unit, identified by an 18-digit SSCC."""
 
     sscc: str
 
@@ -90,7 +90,7 @@ class Case(Key, frozen=True, tag="case"):
 
 
 class Place(Key, frozen=True, tag="place"):
-    """A location: a GLN of 13 digits, and a part of it, such as a shelf."""
+    """A location, identified by a 13-digit GLN and an optional extension such as a shelf."""
 
     gln: str
     part: str = ""
@@ -101,7 +101,7 @@ class Place(Key, frozen=True, tag="place"):
 
 
 class Party(Key, frozen=True, tag="party"):
-    """A firm, a pharmacy or a hospital: a GLN of 13 digits."""
+    """A company, pharmacy or hospital, identified by a 13-digit GLN."""
 
     gln: str
 
@@ -111,7 +111,7 @@ class Party(Key, frozen=True, tag="party"):
 
 
 class Other(Key, frozen=True, tag="other"):
-    """What no pack of medicine is or travels in: a crate that comes back, a document, a thing with another name."""
+    """Any other identified object, such as a returnable crate or a document."""
 
     named: str
 
@@ -121,8 +121,11 @@ class Other(Key, frozen=True, tag="other"):
 
 
 def in_capitals(key: Key) -> Key | None:
-    """The same with capital letters; None where it has no small ones. Small and capital letters tell two packs apart,
-    but who typed a code may have meant this one: ask about it before a pack is called unknown."""
+    """Return the key with its serial or lot number in upper case, or None if it already is.
+
+    These numbers are case-sensitive, but a user may have typed lower case. Try this variant before reporting a pack
+    as unknown.
+    """
     match key:
         case Pack(serial=text) if text != text.upper():
             return Pack(key.gtin, text.upper())
@@ -132,42 +135,42 @@ def in_capitals(key: Key) -> Key | None:
 
 
 def issued_under(gtin: str, prefix: str) -> bool:
-    """Whether a GTIN is one of a firm's, by the firm's company prefix."""
+    """Return whether a GTIN belongs to a company prefix."""
     return gtin[1:].startswith(prefix)
 
 
 def check_digit(digits: str) -> str:
-    """The last digit of a GS1 number, from those before it."""
+    """Compute the check digit for the preceding digits of a GS1 number."""
     total = sum(int(one) * (1 if place % 2 else 3) for place, one in enumerate(reversed(digits)))
     return str(-total % 10)
 
 
 @lru_cache(maxsize=4_096)
 def number(digits: str, length: int, name: str) -> str:
-    """A number with its check digit, in full length: leading zeros carry no meaning, and spreadsheets lose them.
+    """Validate a GS1 number and pad it to full length, because spreadsheets drop leading zeros.
 
     Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.too_long`.
     """
     if not (digits.isascii() and digits.isdigit()):
-        raise BAD_CODE(f"{name} {digits[:40]!r} has other characters than digits")
+        raise BAD_CODE(f"{name} {digits[:40]!r} must contain only digits")
     if len(digits) > length:
         raise TOO_LONG(f"{name} {digits[:40]} has {len(digits)} digits, not {length}")
     whole = digits.zfill(length)
     if not int(whole):
-        raise BAD_CODE(f"{name} {digits} is no number that anything has")
+        raise BAD_CODE(f"{name} {digits} must not be zero")
     right = check_digit(whole[:-1])
     if whole[-1] != right:
-        raise BAD_CHECK_DIGIT(f"{name} {digits} ends in {whole[-1]}; after the others comes {right}")
+        raise BAD_CHECK_DIGIT(f"{name} {digits} ends in {whole[-1]}, but its check digit should be {right}")
     return whole
 
 
 def gtin(digits: str) -> str:
-    """A GTIN of 8, 12, 13 or 14 digits, or one that lost leading zeros, as 14 digits. Raises as `number`."""
+    """Validate a GTIN of up to 14 digits and pad it to 14. Raises the same errors as `number`."""
     return number(digits, GTIN_DIGITS, "GTIN")
 
 
 def written(text: str, chars_max: int, name: str) -> str:
-    """A serial or lot number. Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`."""
+    """Validate a serial or lot number. Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`."""
     if not text:
         raise TOO_SHORT(f"the {name} is empty")
     if len(text) > chars_max:
@@ -178,5 +181,5 @@ def written(text: str, chars_max: int, name: str) -> str:
 
 
 def quoted(text: str) -> str:
-    """Text as it stands in the path of a web address."""
+    """Percent-encode text for a URL path."""
     return text if text.isalnum() else quote(text, safe="';=")

@@ -1,10 +1,9 @@
-"""What whoever gets a pack keeps of it: a short text, on paper, as a QR code, or inside of what else they are handed.
+"""Pack receipts: short texts that the recipient of a pack keeps, on paper, as a QR code or inside another document.
 
     consilium:pack/2026-12-24/5b0c….77a1…/01/09521001123457/21/1001
 
-It says when it was handed out, which lot it is of, with those that this one was made of, and the code on the pack. A
-recall names a lot. So their own wallet finds it, by a list that is the same for everybody, and nobody learns who takes
-what.
+A receipt holds the date of dispensing, the ids of the lot and its ingredient lots, and the pack's code. The
+patient's wallet compares it locally with the public list of recalled lots, so no other party learns what they take.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from consilium.ledger.api import Refused
 
 SCHEME: Final = "consilium:pack/"
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Of a file in which notes are looked for."""
+"""The maximum size of a file that is searched for receipts."""
 
 _LOT: Final = rf"[0-9a-f]{{{2 * ID_BYTES}}}"
 _NOTE: Final = re.compile(
@@ -36,7 +35,7 @@ _NOTE: Final = re.compile(
 
 
 class Note(NamedTuple):
-    """See the module. `lots` begins with the pack's own. `serial` is empty where packs are not told apart."""
+    """A pack receipt. `lots` starts with the pack's own lot, and `serial` is empty for packs without serial numbers."""
 
     day: date
     lots: tuple[bytes, ...]
@@ -50,12 +49,12 @@ class Note(NamedTuple):
 
     @property
     def code(self) -> str:
-        """What the pack itself has printed on it."""
+        """The code that is printed on the pack."""
         return f"(01){self.gtin}" + (f"(21){self.serial}" if self.serial else "")
 
 
 def found_in(text: str) -> list[Note]:
-    """All notes in a text, whatever stands around them, each once."""
+    """Return the distinct receipts anywhere in a text."""
     found: dict[Note, None] = {}
     for day, lots, gtin, serial in _NOTE.findall(text):
         try:
@@ -65,15 +64,14 @@ def found_in(text: str) -> list[Note]:
                 gs1_keys.gtin(gtin),
                 unquote(serial),
             )
-        except (Refused, ValueError):  # it only looks like one
+        except (Refused, ValueError):  # the text only resembles a receipt
             continue
         found[note] = None
     return list(found)
 
 
 def read(files: Sequence[Path]) -> list[Note]:
-    """The notes of files, and of the files in folders. Raises Refused `supply.no_note`, `cli.unreadable`,
-    `cli.bad_value`."""
+    """Read the receipts from files and folders. Raises Refused `supply.no_note`, `cli.unreadable`, `cli.bad_value`."""
     found: dict[Note, None] = {}
     for path in files:
         inner = sorted(one for one in path.rglob("*") if one.is_file()) if path.is_dir() else [path]

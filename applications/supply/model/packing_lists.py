@@ -1,8 +1,8 @@
-"""The list that travels with goods: which packs of which lots, and what lies in which case. It is sealed to the
-receiver, and the ledger knows its digest alone.
+"""A shipment's packing list: its packs, lots and cases. It is encrypted for the receiver, and the ledger has its
+digest.
 
-A case names the one that it stands in by its place in the list, counted from 1; 0 is none. Packs whose numbers follow
-each other in one case are a run.
+`inside` is the one-based index of the enclosing case in the list, or 0 for none. Consecutively numbered packs in
+one case form a run.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from consilium.ledger.api import Refused, codec
 
 LIST_VERSION: Final = 1
 LISTED_MAX: Final = 1_000
-"""Packs of one list that are told apart. So the list fits into a letter, and their numbers into an operation."""
+"""The maximum number of serialised packs in one list, so that it fits in private data and in one operation."""
 CASES_MAX: Final = 2_048
 CASE_CHARS_MAX: Final = 2_048
-"""Of a name: a crate may be called by a web address."""
+"""The maximum length of a case's name, which can be a URL."""
 LOTS_MAX: Final = contract.GOODS_MAX
 LIST_BYTES_MAX: Final = 512 * 1024
-"""Of a list, unpacked."""
+"""The maximum size of a list after decompression."""
 
 Inside = Annotated[int, msgspec.Meta(ge=0, le=CASES_MAX)]
 Gtin = Annotated[str, msgspec.Meta(pattern=rf"^[0-9]{{{GTIN_DIGITS}}}\Z")]
@@ -34,14 +34,14 @@ Serial = Annotated[str, msgspec.Meta(min_length=1, max_length=SERIAL_CHARS_MAX)]
 
 
 class Case(codec.Wire, frozen=True):
-    """A case, pallet or crate: `str` of its key."""
+    """A case, pallet or crate. `name` is the string form of its key."""
 
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=CASE_CHARS_MAX)]
     inside: Inside
 
 
 class Run(codec.Wire, frozen=True):
-    """Packs with the numbers from `first` on."""
+    """The serial numbers of consecutive packs, starting with pack number `first`."""
 
     first: packs.Place
     serials: Annotated[list[Serial], msgspec.Meta(min_length=1, max_length=LISTED_MAX)]
@@ -49,14 +49,14 @@ class Run(codec.Wire, frozen=True):
 
 
 class Some(codec.Wire, frozen=True):
-    """So many packs that are not told apart."""
+    """A quantity of packs that are not identified individually."""
 
     count: packs.Amount
     inside: Inside
 
 
 class Lot(codec.Wire, frozen=True):
-    """What is there of a lot. `lot` is the lot number on the pack."""
+    """The shipped packs of one lot. `lot` is the lot number that is printed on them."""
 
     id: codec.Bytes16
     gtin: Gtin
@@ -68,7 +68,7 @@ class Lot(codec.Wire, frozen=True):
 
 
 class ShipmentList(codec.Wire, frozen=True):
-    """See the module."""
+    """A shipment's packing list: its cases and its lots."""
 
     version: codec.Uint
     cases: Annotated[list[Case], msgspec.Meta(max_length=CASES_MAX)]
@@ -76,22 +76,22 @@ class ShipmentList(codec.Wire, frozen=True):
 
 
 def seal(listed: ShipmentList, receiver: bytes) -> bytes:
-    """For the institution with that encryption key."""
+    """Compress a packing list and encrypt it for the receiver's encryption key."""
     return boxes.seal_to(receiver, zlib.compress(codec.encode(listed)))
 
 
 def opened(sealed: bytes, key: boxes.BoxKey) -> ShipmentList:
-    """What `seal` made. Raises Refused `sealing.*`, `codec.*`."""
+    """Decrypt and validate a packing list. Raises Refused `sealing.*`, `codec.*`."""
     unpacking = zlib.decompressobj()
     try:
         raw = unpacking.decompress(boxes.open_sealed(key, sealed), LIST_BYTES_MAX + 1)
     except zlib.error as error:
-        raise Refused("codec.malformed", f"no list of a shipment: {error}") from None
-    codec.require_known("the list of a shipment", codec.leading_version(raw), LIST_VERSION)
+        raise Refused("codec.malformed", f"invalid packing list: {error}") from None
+    codec.require_known("the packing list", codec.leading_version(raw), LIST_VERSION)
     found = codec.decode(raw, ShipmentList, LIST_BYTES_MAX)
     cases = [one.inside for one in found.cases]
     named = [one.inside for lot in found.lots for one in lot.runs]
     named += [one.inside for lot in found.lots for one in lot.amounts]
     if max(named, default=0) > len(cases) or any(one > place for place, one in enumerate(cases)):
-        raise Refused("codec.malformed", "no list of a shipment: it has not the case that it names")
+        raise Refused("codec.malformed", "invalid packing list: it refers to a case that it does not contain")
     return found

@@ -1,9 +1,10 @@
-"""A maker's list of packs, for whoever has one in hand that came without a list: which lot it is of, and which number.
+"""A manufacturer's serial number list, which maps a pack that arrived without a packing list to its lot and number.
 
-The list has pages, each with a name and a key that follow from the maker, the product and the page's number: so whoever
-can read the code on a pack finds them. An entry is found and opened with the pack's serial number alone. A page is no
-list of valid numbers for who copies packs, and a lot on the ledger says its medicine only to who has a pack of it.
-Serial numbers that can be guessed are no secret: number packs at random, as the laws on them ask.
+Each page's name and key are derived from the manufacturer, the product and the page number, so anyone who can read
+a pack's code can fetch it. An entry can be found and decrypted only with its serial number. A page therefore gives
+counterfeiters no valid numbers, and only the holder of a pack learns which product a lot is.
+
+Guessable serial numbers are not protected. Assign them at random, as the regulations require.
 """
 
 from __future__ import annotations
@@ -18,22 +19,22 @@ from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import SigningKey, Tag
 
 PAGE_PACKS: Final = 2_048
-"""So many entries fit into a letter."""
+"""The number of entries on a page, chosen so that it fits in one item of private data."""
 PAGES_AT_ONCE: Final = 8
 PAGES_MAX: Final = 100_000
-"""Of one product."""
+"""The maximum number of pages for one product."""
 
 _PAGE: Final = Tag("consilium/supply-page/1")
 _PAGE_KEY: Final = Tag("consilium/supply-page-key/1")
 _ENTRY: Final = Tag("consilium/supply-page-entry/1")
 _FOUND_BYTES: Final = 6
-"""Of an entry: by these it is found."""
+"""The length of the tag by which an entry is found."""
 _PLACE_BYTES: Final = 4
 _ENTRY_BYTES: Final = _FOUND_BYTES + ID_BYTES + _PLACE_BYTES
 
 
 class Entry(NamedTuple):
-    """A pack of a maker, and which number of which lot it is."""
+    """A pack's serial number, its lot id and its number within that lot."""
 
     serial: str
     lot: bytes
@@ -41,14 +42,14 @@ class Entry(NamedTuple):
 
 
 class Firm(NamedTuple):
-    """An institution, and a company prefix that an issuer says is its own."""
+    """An institution and a company prefix that it is accredited for."""
 
     prefix: str
     who: bytes
 
 
 class Listed(NamedTuple):
-    """Where a maker's list has a pack."""
+    """A pack's manufacturer, lot id and number, as found in the manufacturer's list."""
 
     maker: bytes
     lot: bytes
@@ -56,22 +57,22 @@ class Listed(NamedTuple):
 
 
 def name_of(maker: bytes, gtin: str, number: int) -> bytes:
-    """Under which name a page stands on the ledger."""
+    """Derive the ledger id of a page."""
     return _PAGE.digest(maker, gtin.encode(), number.to_bytes(4, "big"))[:ID_BYTES]
 
 
 def key_of(maker: bytes, gtin: str, number: int) -> SigningKey:
-    """With which key nodes are asked for it."""
+    """Derive the key that authorises fetching a page from the nodes."""
     return SigningKey(_PAGE_KEY.digest(maker, gtin.encode(), number.to_bytes(4, "big")))
 
 
 def page(gtin: str, entries: Iterable[Entry]) -> bytes:
-    """The text of a page, in an order that says nothing."""
+    """Encode a page, sorting the encrypted entries so that their order reveals nothing."""
     return b"".join(sorted(_entry(gtin, one) for one in entries))
 
 
 def look_up(text: bytes, pack: gs1_keys.Pack) -> Entry | None:
-    """What a page says of a pack."""
+    """Return a pack's entry on a page, or None."""
     secret = _secret(pack.gtin, pack.serial)
     at = text.find(secret[:_FOUND_BYTES])
     while at % _ENTRY_BYTES and at != -1:
@@ -83,7 +84,7 @@ def look_up(text: bytes, pack: gs1_keys.Pack) -> Entry | None:
 
 
 async def firm_of(session: Session, number: str) -> Firm | None:
-    """Who has the company prefix that a GTIN of 14 digits, or a GLN, begins with; None where no member has it."""
+    """Return the member that is accredited for the company prefix of a 14-digit GTIN or a GLN, or None."""
     digits = number[1:] if len(number) == gs1_keys.GTIN_DIGITS else number
     known = CertifiedState(session.rpc)
     time_ms = await session.tip_ms()
@@ -99,9 +100,9 @@ async def firm_of(session: Session, number: str) -> Firm | None:
 
 
 async def find(session: Session, pack: gs1_keys.Pack, others: Sequence[RpcClient] = ()) -> Listed | None:
-    """Ask the maker's list, by way of the nodes. None where nobody here made such a pack.
+    """Look up a pack in its manufacturer's list on the nodes. Return None if no member has listed it.
 
-    Raises Refused `letters.*`, `rpc.*` where a page cannot be had.
+    Raises Refused `letters.*` or `rpc.*` if a page cannot be fetched.
     """
     firm = await firm_of(session, pack.gtin)
     if firm is None:
@@ -112,7 +113,7 @@ async def find(session: Session, pack: gs1_keys.Pack, others: Sequence[RpcClient
         for number, known in enumerate(await session.states(contract.LIST_PAGES, names), start):
             if known is None:
                 return None
-            if known.maker != maker:  # whoever reads the code could leave it
+            if known.maker != maker:  # anyone who can read the code could have registered this page
                 continue
             key = key_of(maker, pack.gtin, number)
             text = await private_data.fetch(
@@ -130,7 +131,7 @@ def _entry(gtin: str, one: Entry) -> bytes:
 
 
 def _hidden(text: bytes, secret: bytes) -> bytes:
-    """A text under a secret that hides no other, and back."""
+    """Encrypt or decrypt an entry by XOR with its single-use secret."""
     return bytes(one ^ other for one, other in zip(text, secret[_FOUND_BYTES:], strict=False))
 
 

@@ -1,4 +1,4 @@
-"""Times as EPCIS writes them: a moment to the millisecond, and how far the clocks on the spot were from UTC."""
+"""Parse EPCIS timestamps, with millisecond precision, and time zone offsets."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _OFFSET: Final = re.compile(r"[+-](?:0[0-9]|1[0-3]):[0-5][0-9]|[+-]14:00")
 
 
 def ms_of(text: str) -> int | None:
-    """Milliseconds since 1970, half of one rounded up; None for what is no date with a time and an offset."""
+    """Return milliseconds since 1970, rounding half up, or None unless it has a date, time and offset."""
     try:
         found = dates.parse(text.strip())
     except ValueError:
@@ -20,12 +20,12 @@ def ms_of(text: str) -> int | None:
 
 
 def is_offset(text: str) -> bool:
-    """Whether a text is an offset from UTC, as in `+01:00`."""
+    """Return whether a text is a UTC offset such as `+01:00`."""
     return _OFFSET.fullmatch(text) is not None
 
 
 def utc(text: str) -> str:
-    """A moment in UTC, to the millisecond; what is none stays as it is."""
+    """Normalise a timestamp to UTC with millisecond precision. Invalid input is returned unchanged."""
     ms = ms_of(text)
     try:
         return text if ms is None else dates.format_instant(ms)

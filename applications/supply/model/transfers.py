@@ -1,5 +1,4 @@
-"""What events become on the ledger: operations on lots and numbers of packs. Those of several events that do the same
-go as one, as a maker's makes of one lot do."""
+"""Convert the effects of events into ledger operations, merging equivalent ones such as commissionings of one lot."""
 
 from __future__ import annotations
 
@@ -17,11 +16,11 @@ from consilium.client import registry
 from consilium.ledger.api import Operation
 
 SPANS_TOGETHER: Final = 1_000
-"""Of one operation: its body has room for more."""
+"""The maximum number of pack ranges in one operation. This is below the contract's limit."""
 
 
 class Places(NamedTuple):
-    """Packs of lots: those that are told apart by their numbers, others by how many."""
+    """A set of packs by lot id: pack numbers for serialised packs, and quantities for the others."""
 
     numbered: dict[bytes, list[int]]
     counted: dict[bytes, int]
@@ -31,7 +30,7 @@ class Places(NamedTuple):
 
 
 class Move(NamedTuple):
-    """`kind` is one of the operations that name goods; `of` says what else it names: a shipment, or why."""
+    """A pending operation on goods. `kind` is the operation, and `of` holds its shipment id or reason."""
 
     kind: str
     of: tuple[Hashable, ...]
@@ -43,7 +42,7 @@ Act: TypeAlias = Move | contract.Make | contract.Recall | contract.Lift | contra
 
 @dataclass
 class Sent:
-    """A shipment that is made ready: to whom, and whether it goes back."""
+    """A shipment that is being prepared: its receiver, whether it is a return, and its contents so far."""
 
     to: bytes
     is_return: bool
@@ -56,11 +55,11 @@ Shipments: TypeAlias = Mapping[bytes, Sent]
 
 
 ORDER: Final = ("receive", "remove", "sell", "send")
-"""What is done first for packs of which several events tell: they come here before they leave."""
+"""The order in which merged operations run, so that packs are received before they leave."""
 
 
 def joined(acts: Iterable[Act]) -> list[Act]:
-    """The same acts, those as one that do the same. They are of events of which none takes back what another did."""
+    """Merge equivalent operations. None of their events may undo another."""
     moves: dict[tuple[str, tuple[Hashable, ...]], Places] = {}
     makes: dict[bytes, contract.Make] = {}
     others: list[Act] = []
@@ -84,7 +83,7 @@ def joined(acts: Iterable[Act]) -> list[Act]:
 
 
 def operations(act: Act, shipments: Shipments) -> list[Operation]:
-    """An act as operations of the ledger: several, where it has more goods than fit into one."""
+    """Build the ledger operations for a pending operation, splitting it if its goods do not fit in one."""
     if isinstance(act, Move):
         return [
             registry.operation(f"supply.{act.kind}", _body(act, goods, shipments)) for goods in _goods(act)
@@ -127,7 +126,7 @@ def _body(
 
 
 def _goods(act: Move) -> Iterator[list[Goods]]:
-    """In parts that each fit into an operation."""
+    """Yield a move's goods in batches that each fit in one operation."""
     every = _each(act.places)
     room = SPANS_TOGETHER
     part: list[Goods] = []
@@ -151,7 +150,7 @@ def _each(places: Places) -> Iterator[Goods]:
 
 
 def spans_of(numbers: Iterable[int]) -> list[Span]:
-    """Numbers as runs that follow each other."""
+    """Group pack numbers into ranges of consecutive numbers."""
     spans: list[Span] = []
     first = count = 0
     for number in sorted(set(numbers)):

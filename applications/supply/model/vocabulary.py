@@ -1,8 +1,8 @@
-"""The words of GS1's Core Business Vocabulary, in the four ways in which documents write them.
+"""The terms of the GS1 Core Business Vocabulary (CBV), in the four notations that documents use.
 
     shipping   cbv:BizStep-shipping   urn:epcglobal:cbv:bizstep:shipping   https://ref.gs1.org/cbv/BizStep-shipping
 
-A firm's own word is a web address or URN of its own, and stays as it is.
+A custom term is a company's own URL or URN, and is kept unchanged.
 
 Source: CBV 2.0, sections 7 and 8.
 """
@@ -17,14 +17,14 @@ MEASUREMENTS: Final = "https://gs1.org/voc/"
 
 
 class Vocabulary(NamedTuple):
-    """Words for one element: how each of them begins on GS1's site and in URNs, and which there are."""
+    """The terms for one EPCIS field, with their prefixes in URLs (`begins`) and in URNs."""
 
     begins: str
     urn: str
     words: frozenset[str]
 
     def word(self, text: str) -> str | None:
-        """The bare word, or what a firm says in its own vocabulary; None for what is neither."""
+        """Return the bare CBV term or a custom URI, or None if the text is neither."""
         text = text.strip()
         bare = self._bare(text)
         if bare is None:
@@ -32,11 +32,11 @@ class Vocabulary(NamedTuple):
         return bare if bare in self.words else None
 
     def address(self, word: str) -> str:
-        """What `word` gave, as a web address."""
+        """Return the URL of a CBV term. A custom URI is returned unchanged."""
         return SITE + self.begins + word if word in self.words else word
 
     def _bare(self, text: str) -> str | None:
-        """The word in one of GS1's own forms, known or not; None where it is in none."""
+        """Strip any CBV prefix from a known or unknown term. Return None if the text is not in a CBV notation."""
         if ":" not in text:
             return text
         for beginning in (f"urn:epcglobal:cbv:{self.urn}:", SITE + self.begins, "cbv:" + self.begins):
@@ -92,7 +92,7 @@ ERRORS: Final = Vocabulary("ER-", "er", frozenset(("did_not_occur", "incorrect_d
 
 
 def measurement(text: str) -> str:
-    """What a sensor measures: a word of GS1's web vocabulary, as a web address, or a firm's own."""
+    """Normalise a sensor measurement type to a URL in the GS1 web vocabulary, or keep a custom URI."""
     for beginning in ("gs1:", "https://ref.gs1.org/voc/", MEASUREMENTS):
         if text.startswith(beginning):
             return MEASUREMENTS + text[len(beginning) :]
@@ -100,5 +100,5 @@ def measurement(text: str) -> str:
 
 
 def is_uri(text: str) -> bool:
-    """Whether a text has the form of a URI."""
+    """Return whether a text has the form of a URI."""
     return _URI.fullmatch(text) is not None

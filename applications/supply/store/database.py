@@ -1,16 +1,15 @@
-"""What one institution knows of its packs, in one file of its own: which serial number is which pack of which lot, what
-lies in which case, which events it recorded, and what is on its way to the ledger.
+"""An institution's local inventory database (SQLite): serial numbers, cases, recorded events and pending transactions.
 
     async with Book(path) as book:
         known = await book.pack(Pack("09521001123457", "1001"))
 
-The ledger says whose a pack is; nobody but this file knows its serial number. So lose neither it nor its copies.
+The ledger records who holds a pack, but only this file maps it to its serial number, so keep backups.
 
-Whoever changes the book holds `changing`, one at a time. What the ledger must agree to is written down first, with the
-signed transaction (`keep`), and leaves then. `settle` says what became of it: where the ledger refused, all is as it
-was. Killed at any moment, the file says what is to be sent again.
+Writers take turns through `changing`. A change that needs the ledger is committed locally with its signed
+transaction (`keep`) before that is sent. `settle` then records the outcome, and undoes the change if the ledger
+rejected it. After a crash, the file holds the transaction to resend.
 
-SQLite blocks, and waits for disks: it has a thread of its own.
+SQLite runs on its own thread because it blocks.
 """
 
 from __future__ import annotations
@@ -29,11 +28,11 @@ from consilium.applications.supply.model import gs1_keys
 from consilium.client import Outcome
 
 BOOK_FILE: Final = "supply.sqlite"
-"""How the file is called beside a wallet."""
+"""The default name of the database file, in the wallet's folder."""
 BOOK_VERSION: Final = 1
 CACHE_KIB: Final = 32 * 1024
 LOCK_TIMEOUT_S: Final = 30.0
-"""So long a second program waits until the first has written what it is at."""
+"""How long a process waits for another process's write to finish."""
 
 State = Literal[
     "aside",
@@ -49,19 +48,24 @@ State = Literal[
     "used",
     "void",
 ]
-"""Where a pack or case is, for this institution. `aside`: it is here, and nobody is given it. `coming`: somebody sends
-it here. `loose`: it is among packs that travel by count until they are sold, here or elsewhere. `opened`: some of it
-was sold, the rest is here. `sent`: it left, and whose it is now, the ledger knows."""
+"""The status of a pack or case from this institution's point of view.
+
+`aside`: here but not for dispensing. `coming`: in an incoming shipment. `loose`: tracked by quantity until sale,
+here or elsewhere. `opened`: partly dispensed. `sent`: shipped, so only the ledger knows its current holder.
+"""
 
 Origin = Literal["made", "outside", "received"]
-"""Who put a lot into trade: this institution, which made it or took it in from who is no member; or another one."""
+"""How a lot entered the network: this institution made it, took it in from a non-member, or received it from a member.
+"""
 
 _T = TypeVar("_T")
 
 
 class Lot(NamedTuple):
-    """A lot: `id` is its name on the ledger, `lot` the lot number on the pack, empty where nobody said it. `made` is
-    how many packs the ledger has of it, where this institution put it into trade. It ends at `until_ms`."""
+    """A lot with its ledger `id`, its printed `lot` number (empty if unknown) and its expiry `until_ms`.
+
+    If this institution commissioned it, `made` is its number of packs on the ledger.
+    """
 
     id: bytes
     gtin: str
@@ -73,8 +77,11 @@ class Lot(NamedTuple):
 
 
 class Pack(NamedTuple):
-    """A pack: the number `place` of a lot. `inside` is the case that it lies in, as `str(Case(…))`, or nothing;
-    `shipment` the one with which it travels, travelled last; `at_ms` when it was sold, in block time."""
+    """A serialised pack, which is number `place` of its lot.
+
+    `inside` is its case as `str(Case(…))` or empty, `shipment` its current or last shipment, and `at_ms` the block
+    time of its sale.
+    """
 
     gtin: str
     serial: str
@@ -87,7 +94,7 @@ class Pack(NamedTuple):
 
 
 class Stock(NamedTuple):
-    """How many packs of a lot are in a state, told apart or not."""
+    """The number of packs of a lot in one state, whether serialised or not."""
 
     lot: bytes
     state: State
@@ -95,14 +102,17 @@ class Stock(NamedTuple):
 
 
 class Waiting(NamedTuple):
-    """A signed transaction of which it is not known here what became of it."""
+    """A signed transaction whose outcome is not yet known."""
 
     id: bytes
     transaction: bytes
 
 
 class Letter(NamedTuple):
-    """A sealed text that nodes are to be given: `kind` is `shipment` or `page`, `place` the thing that names it."""
+    """Private data that must be delivered to the nodes.
+
+    `kind` is `shipment` or `page`, and `place` is its object's id.
+    """
 
     place: bytes
     kind: str
@@ -129,9 +139,9 @@ _TABLES: Final = {
     "seen": """what TEXT PRIMARY KEY, place TEXT NOT NULL""",
     "letters": """place BLOB NOT NULL, kind TEXT NOT NULL, text BLOB NOT NULL, PRIMARY KEY (place, kind)""",
 }
-"""All that `settle` can undo."""
+"""The tables whose changes `settle` can undo."""
 _OWNER: Final = ""
-"""The institution whose book it is stands among the partners, under no number."""
+"""The database's owner is stored in the partners table under this empty GLN."""
 _OTHERS: Final = """
 CREATE TABLE partners (gln TEXT PRIMARY KEY, who BLOB NOT NULL);
 CREATE TABLE waiting (id BLOB PRIMARY KEY, raw BLOB NOT NULL);
@@ -147,8 +157,10 @@ CREATE INDEX trades_lot ON trades (lot);
 
 
 class Book:
-    """See the module. All methods raise Refused `supply.book_unusable`, and `codec.newer_version` where a newer program
-    wrote the file."""
+    """An open inventory database.
+
+    All methods raise Refused `supply.book_unusable`, and `codec.newer_version` if a newer release wrote the file.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -158,7 +170,7 @@ class Book:
         self._is_trying = False
 
     async def __aenter__(self) -> Book:
-        """Open the file, or begin a new one that its owner alone may read."""
+        """Open the database, creating it with owner-only permissions if it does not exist."""
         self._file = await self._run(self._open)
         return self
 
@@ -167,51 +179,54 @@ class Book:
         self._thread.shutdown(wait=False)
 
     async def ask(self, question: Callable[[sqlite3.Connection], _T]) -> _T:
-        """What a function finds in the file, which it does not change."""
+        """Run a query function on the database thread and return its result."""
         return await self._run(lambda: question(self._file))
 
-    # --- what is known ------------------------------------------------------------------------------------------------
+    # --- queries ------------------------------------------------------------------------------------------------------
 
     async def pack(self, key: gs1_keys.Pack) -> Pack | None:
-        """A pack by its serial number; None where this institution never had it, and nobody sends it here."""
+        """Return a pack by serial number, or None if this institution has never held or expected it."""
         return await self.ask(lambda file: pack_of(file, key))
 
     async def lot(self, lot: bytes) -> Lot | None:
-        """A lot by its name on the ledger."""
+        """Return the lot with this ledger id, or None."""
         found = await self.ask(lambda file: lots_of(file, "id = ?", lot))
         return found[0] if found else None
 
     async def lots(self, gtin: str, lot: str | None = None) -> list[Lot]:
-        """The lots of a product, or those that have this number on the pack: makers may use one twice."""
+        """Return a product's lots, or those with this printed lot number, which manufacturers may reuse."""
         if lot is None:
             return await self.ask(lambda file: lots_of(file, "gtin = ?", gtin))
         return await self.ask(lambda file: lots_of(file, "gtin = ? AND lot = ?", gtin, lot))
 
     async def packs(self, lot: bytes, state: State = "held") -> list[Pack]:
-        """The packs of a lot that are in a state, in the order of their numbers."""
+        """Return a lot's packs in one state, ordered by number."""
         asked = "SELECT * FROM packs WHERE lot = ? AND state = ? ORDER BY place"
         return await self.ask(lambda file: [Pack(*row) for row in file.execute(asked, (lot, state))])
 
     async def stock(self) -> list[Stock]:
-        """How many packs of each lot are in which state."""
+        """Return the number of packs of each lot in each state."""
         asked = """SELECT lot, state, SUM(n) FROM (
             SELECT lot, state, COUNT(*) AS n FROM packs WHERE state != 'loose' GROUP BY lot, state
             UNION ALL SELECT lot, state, count AS n FROM amounts) GROUP BY lot, state ORDER BY lot, state"""
         return await self.ask(lambda file: [Stock(*row) for row in file.execute(asked)])
 
     async def partner(self, gln: str) -> bytes | None:
-        """The institution at a place or of a firm, where somebody said so."""
+        """Return the institution that a GLN has been mapped to, or None."""
         asked = "SELECT who FROM partners WHERE gln = ?"
         found = await self.ask(lambda file: file.execute(asked, (gln,)).fetchone())
         return None if found is None else bytes(found[0])
 
     async def introduce(self, gln: str, who: bytes) -> None:
-        """From now on a GLN is this institution's: one of its places, or the firm."""
+        """Map a location's or company's GLN to an institution."""
         said = "INSERT INTO partners VALUES (?, ?) ON CONFLICT (gln) DO UPDATE SET who = excluded.who"
         await self.ask(lambda file: file.execute(said, (gln, who)).close())
 
     async def require_owner(self, institution: bytes) -> None:
-        """That the book is this institution's; a new one is from now on. Raises Refused `supply.anothers_book`."""
+        """Check that the database belongs to this institution, claiming it if it is new.
+
+        Raises Refused `supply.anothers_book`.
+        """
 
         def owner(file: sqlite3.Connection) -> bytes:
             asked = "SELECT who FROM partners WHERE gln = ?"
@@ -224,14 +239,16 @@ class Book:
             return bytes(found[0])
 
         if (known := await self.ask(owner)) != institution:
-            raise ANOTHERS_BOOK(f"{self.path} is the book of {known.hex()}")
+            raise ANOTHERS_BOOK(f"{self.path} belongs to {known.hex()}")
 
-    # --- what changes -------------------------------------------------------------------------------------------------
+    # --- changes ------------------------------------------------------------------------------------------------------
 
     @asynccontextmanager
     async def changing(self) -> AsyncIterator[None]:
-        """For one at a time: all that it writes counts at the end, or nothing, where an error ends it. After `keep`,
-        what was written until then stays."""
+        """Open an exclusive database transaction that commits on exit or rolls back on error.
+
+        `keep` commits it early.
+        """
         async with self._turn:
             try:
                 await self._run(self._begin)
@@ -242,7 +259,7 @@ class Book:
                 raise
 
     async def trying(self, change: Callable[[sqlite3.Connection], _T]) -> _T:
-        """Within `changing`: what a function writes, unless it refuses, or `take_back` follows."""
+        """Run a change in a savepoint within `changing`. It is undone if it raises or if `take_back` follows."""
 
         def attempt() -> _T:
             if self._is_trying:
@@ -258,12 +275,14 @@ class Book:
         return await self._run(attempt)
 
     async def take_back(self) -> None:
-        """Undo what `trying` wrote last."""
+        """Undo the last change that `trying` made."""
         await self._run(lambda: self._file.execute("ROLLBACK TO trying"))
 
     async def keep(self, waiting: Waiting, letters: Sequence[Letter] = ()) -> None:
-        """Within `changing`, before a transaction leaves: what was written so far stands, until `settle` says what
-        became of it. Durable on return."""
+        """Durably commit the changes in `changing` with their ledger transaction, before that is sent.
+
+        `settle` later confirms or undoes them.
+        """
 
         def write() -> None:
             self._file.execute("INSERT INTO waiting VALUES (?, ?)", waiting)
@@ -276,7 +295,7 @@ class Book:
         await self._run(write)
 
     async def settle(self, waiting: bytes, *, is_taken: bool) -> None:
-        """What became of the transaction that was kept. Said twice, it does no harm."""
+        """Record the outcome of the pending transaction, undoing its changes unless `is_taken`. This is idempotent."""
 
         def write() -> None:
             self._file.execute("BEGIN IMMEDIATE")
@@ -293,21 +312,24 @@ class Book:
         await self._run(write)
 
     async def waiting(self) -> Waiting | None:
-        """The transaction that was kept, and not settled."""
+        """Return the pending transaction, or None."""
         found = await self.ask(lambda file: file.execute("SELECT * FROM waiting").fetchone())
         return None if found is None else Waiting(*found)
 
     async def letters(self) -> list[Letter]:
-        """Those that nodes are still to be given; none while a transaction waits, which may be what names them."""
+        """Return the undelivered private data.
+
+        Return none while a transaction is pending, since it may depend on that.
+        """
         asked = "SELECT * FROM letters WHERE NOT EXISTS (SELECT 1 FROM waiting)"
         return await self.ask(lambda file: [Letter(*row) for row in file.execute(asked)])
 
     async def left(self, letter: Letter) -> None:
-        """A node has the letter."""
+        """Remove private data from the queue after a node has stored it."""
         said = "DELETE FROM letters WHERE place = ? AND kind = ? AND text = ?"
         await self.ask(lambda file: file.execute(said, letter).close())
 
-    # --- inside -------------------------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     async def _run(self, do: Callable[[], _T]) -> _T:
         try:
@@ -317,7 +339,7 @@ class Book:
 
     def _open(self) -> sqlite3.Connection:
         settings = (
-            "PRAGMA temp_store = MEMORY",  # what can be taken back is written down there
+            "PRAGMA temp_store = MEMORY",  # savepoint journals are kept there
             f"PRAGMA cache_size = -{CACHE_KIB}",
             "CREATE TEMP TABLE named (gtin TEXT, serial TEXT, inside TEXT)",
         )
@@ -348,7 +370,7 @@ class Book:
             self._file.execute("ROLLBACK")
 
     def _undo(self) -> None:
-        """Backwards, each row as it was before."""
+        """Restore each changed row from the undo log, newest change first."""
         for name in _TABLES:
             for _, row, is_new, *before in self._file.execute(
                 f"SELECT * FROM undo_{name} ORDER BY change DESC"
@@ -362,13 +384,13 @@ class Book:
                     )
 
     def _forget(self) -> None:
-        """Nothing is undone any more."""
+        """Clear the undo log."""
         for name in _TABLES:
             self._file.execute(f"DELETE FROM undo_{name}")
 
 
 def pack_of(file: sqlite3.Connection, key: gs1_keys.Pack) -> Pack | None:
-    """As `Book.pack`, for functions that `Book.ask` runs."""
+    """Return a pack by serial number, or None. For use in functions that `Book.ask` runs."""
     found = file.execute(
         "SELECT * FROM packs WHERE gtin = ? AND serial = ?", (key.gtin, key.serial)
     ).fetchone()
@@ -376,13 +398,13 @@ def pack_of(file: sqlite3.Connection, key: gs1_keys.Pack) -> Pack | None:
 
 
 def lots_of(file: sqlite3.Connection, condition: str, *values: object) -> list[Lot]:
-    """The lots that meet a condition, the newest last; for functions that `Book.ask` runs."""
+    """Return the lots that meet an SQL condition, oldest first. For use in functions that `Book.ask` runs."""
     rows = file.execute(f"SELECT * FROM lots WHERE {condition} ORDER BY rowid", values)
     return [Lot(*row) for row in rows]
 
 
 def _noting(table: str, columns: str) -> list[str]:
-    """So that each change of a row writes down what the row was before; nothing, for one that is new."""
+    """Return the statements that create a table's undo log and the triggers that record each row's previous value."""
     before = ", ".join(f"old.{one}" for one in columns.split(", "))
     known = f"INSERT INTO undo_{table} (changed, is_new, {columns}) VALUES (old.rowid, 0, {before});"
     return [

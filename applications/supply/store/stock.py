@@ -1,6 +1,6 @@
-"""What lies where, in an institution's book: goods as events name them, with all that is in them.
+"""Select and move the goods that events refer to in the inventory database, including the contents of cases.
 
-These functions run in the book's thread, within `Book.trying`.
+These functions run on the database thread, within `Book.trying`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _SAME: Final = "WHERE packs.gtin = named.gtin AND packs.serial = named.serial"
 
 
 class Unlisted(Exception):
-    """No error: a pack that the book does not know. Its maker's list may."""
+    """A signal that a pack is not in the database and must be looked up in its manufacturer's list."""
 
     def __init__(self, pack: gs1_keys.Pack) -> None:
         super().__init__(str(pack))
@@ -33,7 +33,7 @@ class Unlisted(Exception):
 
 @dataclass
 class Goods:
-    """Packs by GTIN and serial number, the names of cases, and amounts: each with all that is in it."""
+    """A selection of packs (by GTIN and serial number), cases and quantities, including the contents of the cases."""
 
     packs: dict[tuple[str, str], Pack] = field(default_factory=dict)
     cases: dict[str, State] = field(default_factory=dict)
@@ -41,7 +41,7 @@ class Goods:
 
     @property
     def states(self) -> set[State]:
-        """In which they are."""
+        """The set of states that these goods are in."""
         packs = {one.state for one in self.packs.values()}
         return packs | set(self.cases.values()) | {one.state for one in self.amounts}
 
@@ -56,12 +56,17 @@ def pick(
     alone: bool = False,
     also: Collection[State] = (),
 ) -> Goods:
-    """The goods that an event names, with what lies in them. They should be in one of these states: where they are not,
-    the ledger knows why. `alone`: they may be taken out of a case without a word. `also` are states in which packs may
-    be that are named one by one.
+    """Select the goods that an event refers to, with the contents of its cases.
 
-    Raises Refused `supply.inside_another`, `supply.more_than_there`, `supply.not_the_holder`, `supply.unknown_pack`,
-    and of packs that travel by count whatever is against them; and Unlisted.
+    Args:
+        states: The expected states. For goods in another state, the ledger reports the reason.
+        alone: Whether items may be taken out of their case without an unpacking event.
+        also: Further states that are allowed for individually identified packs.
+
+    Raises:
+        Refused: `supply.inside_another`, `supply.more_than_there`, `supply.not_the_holder`,
+            `supply.unknown_pack`, or the status error of a pack that is tracked by quantity.
+        Unlisted: If a pack must be looked up in its manufacturer's list first.
     """
     goods = Goods()
     for item in items:
@@ -78,11 +83,11 @@ def pick(
     if not alone:
         for pack in goods.packs.values():
             if pack.state in states and pack.inside and pack.inside not in goods.cases:
-                raise INSIDE_ANOTHER(f"{pack.serial} lies in {pack.inside}")
+                raise INSIDE_ANOTHER(f"{pack.serial} is in {pack.inside}")
         for name, state in goods.cases.items():
             outer = inside_of(file, name)
             if state in states and outer and outer not in goods.cases:
-                raise INSIDE_ANOTHER(f"{name} stands in {outer}")
+                raise INSIDE_ANOTHER(f"{name} is in {outer}")
     return goods
 
 
@@ -94,8 +99,10 @@ def put(
     at_ms: int = 0,
     within: Collection[str] | None = None,
 ) -> None:
-    """From now on these goods are there. What lies in a case that does not go with them is taken out; `within` are the
-    cases that do, where these are not all."""
+    """Set the goods' state and shipment, unpacking them from any case that does not move with them.
+
+    `within` lists the cases that do move, and defaults to the goods' own cases.
+    """
     within = goods.cases if within is None else within
     _name(file, [(*name, one.inside if one.inside in within else "") for name, one in goods.packs.items()])
     file.execute(
@@ -116,7 +123,7 @@ def put(
 
 
 def put_into(file: sqlite3.Connection, goods: Goods, tops: Collection[gs1_keys.Key], case: str) -> None:
-    """Lay what an event names into a case, or out of any; what lies in it stays there."""
+    """Put an event's top-level items into a case, or take them out if `case` is empty. They keep their contents."""
     lay(file, [item for item in tops if isinstance(item, gs1_keys.Pack)], case)
     for item in tops:
         if not isinstance(item, gs1_keys.Pack):
@@ -128,7 +135,7 @@ def put_into(file: sqlite3.Connection, goods: Goods, tops: Collection[gs1_keys.K
 
 
 def lay(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack], case: str) -> None:
-    """These packs lie in that case from now on, or in none."""
+    """Put packs into a case, or take them out if `case` is empty."""
     _name(file, [(pack.gtin, pack.serial, case) for pack in packs])
     file.execute(f"UPDATE packs SET inside = named.inside FROM named {_SAME}")
     lots = file.execute(f"SELECT DISTINCT lot FROM named CROSS JOIN packs {_SAME}").fetchall()
@@ -136,20 +143,20 @@ def lay(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack], case: str) -> 
 
 
 def those_of(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack]) -> list[Pack]:
-    """Of many packs those that the book has."""
+    """Return those of the packs that are in the database."""
     _name(file, [(pack.gtin, pack.serial, NOWHERE) for pack in packs])
     asked = f"SELECT packs.* FROM named CROSS JOIN packs {_SAME}"
     return [Pack(*row) for row in file.execute(asked)]
 
 
 def _name(file: sqlite3.Connection, packs: Sequence[tuple[str, str, str]]) -> None:
-    """Note packs down that change together: one statement for all is much faster than one for each."""
+    """Load packs into the temporary table `named`, because one bulk statement is much faster than one for each pack."""
     file.execute("DELETE FROM named")
     file.executemany("INSERT INTO named VALUES (?, ?, ?)", packs)
 
 
 def begin_case(file: sqlite3.Connection, name: str, state: State = "held") -> None:
-    """A case that was not there before, or is used anew: what it had is not in it any more."""
+    """Create an empty case, or empty an existing one for reuse."""
     if file.execute("SELECT 1 FROM cases WHERE name = ?", (name,)).fetchone():
         file.execute("UPDATE packs SET inside = '' WHERE inside = ?", (name,))
         file.execute("UPDATE cases SET inside = '' WHERE inside = ?", (name,))
@@ -159,28 +166,28 @@ def begin_case(file: sqlite3.Connection, name: str, state: State = "held") -> No
 
 
 def case_state(file: sqlite3.Connection, name: str) -> State | None:
-    """Where a case is; None for one that nobody named here."""
+    """Return a case's state, or None if it is unknown."""
     found = file.execute("SELECT state FROM cases WHERE name = ?", (name,)).fetchone()
     return None if found is None else found[0]
 
 
 def inside_of(file: sqlite3.Connection, name: str) -> str:
-    """The case that a case stands in."""
+    """Return the name of the case that contains this case, or an empty string."""
     found = file.execute("SELECT inside FROM cases WHERE name = ?", (name,)).fetchone()
     return NOWHERE if found is None else str(found[0])
 
 
 def require_no_cycle(file: sqlite3.Connection, item: str, case: str) -> None:
-    """That a case does not come to stand in itself. Raises Refused `supply.nesting_cycle`."""
+    """Check that packing `item` into `case` creates no cycle. Raises Refused `supply.nesting_cycle`."""
     outer = case
     while outer:
         if outer == item:
-            raise NESTING_CYCLE(f"{case} stands in {item}")
+            raise NESTING_CYCLE(f"{case} is in {item}")
         outer = inside_of(file, outer)
 
 
 def contents(file: sqlite3.Connection, case: str) -> Goods:
-    """A case with all that is in it, down to the last box."""
+    """Return a case with all of its nested contents."""
     goods = Goods()
     _pick_case(file, case, goods)
     return goods
@@ -191,7 +198,7 @@ def _pick_case(file: sqlite3.Connection, name: str, goods: Goods) -> None:
         return
     state = case_state(file, name)
     if state is None:
-        raise contract.NOT_THE_HOLDER(f"nobody recorded here that there is a case {name}")
+        raise contract.NOT_THE_HOLDER(f"the case {name} is not recorded at this institution")
     waiting = [name]
     while waiting:
         case = waiting.pop()
@@ -207,7 +214,7 @@ def _pick_case(file: sqlite3.Connection, name: str, goods: Goods) -> None:
 def known(
     file: sqlite3.Connection, key: gs1_keys.Pack, listed: Mapping[gs1_keys.Pack, Listed | None]
 ) -> Pack:
-    """A pack of the book, or of its maker's list."""
+    """Return a pack from the database, adding it from its manufacturer's list if necessary."""
     found = pack_of(file, key)
     if found is not None:
         return found
@@ -224,7 +231,7 @@ def known(
 
 
 def _pick_amount(file: sqlite3.Connection, amount: Amount, states: Sequence[State]) -> list[Some]:
-    """Packs of a lot or a product, the oldest lot first. A kind of crate has none."""
+    """Select a quantity of a lot or product, oldest lot first. Other classes, such as crate types, select nothing."""
     if isinstance(amount.of, gs1_keys.Lot):
         lots = lots_of(file, "gtin = ? AND lot = ?", amount.of.gtin, amount.of.lot)
     elif isinstance(amount.of, gs1_keys.Product):
@@ -234,7 +241,7 @@ def _pick_amount(file: sqlite3.Connection, amount: Amount, states: Sequence[Stat
     if not lots:
         raise contract.UNKNOWN(str(amount.of))
     if all(one.told == "packs" for one in lots):
-        raise contract.TOLD_OTHERWISE(f"{amount.of}: name its packs")
+        raise contract.TOLD_OTHERWISE(f"{amount.of}: identify each pack")
     among = ", ".join("?" * len(states))
     asked = f"SELECT * FROM amounts WHERE lot = ? AND state IN ({among}) ORDER BY inside, shipment"
     found: list[Some] = []

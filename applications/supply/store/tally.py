@@ -1,8 +1,8 @@
-"""Packs that a book counts, because nobody tells them apart: those without serial numbers, and those that travel by
-count until they are sold (lots that are told apart by their `sales`).
+"""Count packs that are tracked by quantity: those without serial numbers, and those of lots in `sales` mode.
 
-Of such a lot each pack is counted once: among others; or by itself, from when somebody names it and it goes no further:
-sold, destroyed, set aside. While it is among others, it is `loose`. The functions run in the book's thread.
+Each pack of a `sales` lot is counted exactly once. It is part of a quantity (`loose`) until an event identifies it
+and ends its journey, as when it is sold, destroyed or set aside. It is then counted individually. These functions
+run on the database thread.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from consilium.applications.supply.store.database import Pack, State, lots_of
 from consilium.contracts.api import Refusal
 
 NOWHERE: Final = ""
-"""What something lies in that lies in no case."""
+"""The value of `inside` for an item that is not in a case."""
 NO_SHIPMENT: Final = b""
 _AGAINST: Final[dict[State, Refusal]] = {
     "aside": contract.SUSPECT,
@@ -30,11 +30,11 @@ _AGAINST: Final[dict[State, Refusal]] = {
     "used": contract.REMOVED,
     "void": contract.REMOVED,
 }
-"""The ledger does not know which pack of such a lot this is: the book says no."""
+"""The error for each local pack state. The ledger cannot identify these packs, so the database must reject them."""
 
 
 class Some(NamedTuple):
-    """So many packs of a lot that are not told apart, with where they are."""
+    """A quantity of packs of one lot, with their state, case and shipment."""
 
     lot: bytes
     state: State
@@ -44,7 +44,7 @@ class Some(NamedTuple):
 
 
 def add(file: sqlite3.Connection, some: Some) -> None:
-    """So many more."""
+    """Add a quantity to the stock."""
     file.execute(
         "INSERT INTO amounts VALUES (?, ?, ?, ?, ?) "
         "ON CONFLICT (lot, state, inside, shipment) DO UPDATE SET count = count + excluded.count",
@@ -53,22 +53,21 @@ def add(file: sqlite3.Connection, some: Some) -> None:
 
 
 def take(file: sqlite3.Connection, some: Some) -> None:
-    """So many less."""
+    """Subtract a quantity from the stock."""
     where = "lot = ? AND state = ? AND inside = ? AND shipment = ?"
     file.execute(f"UPDATE amounts SET count = count - ? WHERE {where}", (some.packs, *some[:4]))
     file.execute(f"DELETE FROM amounts WHERE count <= 0 AND {where}", some[:4])
 
 
 def until_sold(file: sqlite3.Connection, lot: bytes) -> bool:
-    """Whether the packs of a lot travel by count until they are sold."""
+    """Return whether a lot's packs are tracked by quantity until they are sold."""
     return any(one.told == "sales" for one in lots_of(file, "id = ?", lot))
 
 
 def singled_out(file: sqlite3.Connection, pack: Pack, states: Sequence[State], *, alone: bool) -> Pack:
-    """A pack of such a lot that somebody names: it is one of those that are counted in these states. `alone`: it may be
-    taken out of a case without a word.
+    """Take an identified pack out of its lot's quantity in one of `states`. With `alone`, it may be inside a case.
 
-    Raises Refused `supply.more_than_there`, `supply.inside_another`, and what is known against it.
+    Raises Refused `supply.more_than_there`, `supply.inside_another`, or the error for the pack's own state.
     """
     if pack.state in _AGAINST:
         owner = file.execute("SELECT who FROM partners WHERE gln = ''").fetchone()
@@ -80,7 +79,7 @@ def singled_out(file: sqlite3.Connection, pack: Pack, states: Sequence[State], *
         raise MORE_THAN_THERE(f"none of the lot of {pack.serial} is left")
     some = there[0]._replace(packs=1)
     if some.inside and not alone:
-        raise INSIDE_ANOTHER(f"{pack.serial} lies in a case")
+        raise INSIDE_ANOTHER(f"{pack.serial} is in a case")
     take(file, some)
     file.execute(
         "UPDATE packs SET state = ?, inside = ?, shipment = ? WHERE gtin = ? AND serial = ?",
@@ -90,7 +89,7 @@ def singled_out(file: sqlite3.Connection, pack: Pack, states: Sequence[State], *
 
 
 def join_again(file: sqlite3.Connection, lots: Iterable[bytes]) -> None:
-    """The packs in the table `named` that are of such lots, and may go further, are among others again."""
+    """Merge the packs in the table `named` back into their `sales` lots' quantities, if they can still be shipped."""
     same = "packs.gtin = named.gtin AND packs.serial = named.serial AND lot = ? AND state IN ('coming', 'held', 'sent')"
     for lot in lots:
         if until_sold(file, lot):

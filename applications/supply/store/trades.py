@@ -1,5 +1,7 @@
-"""Who handed which packs to whom, as an institution's book keeps it: for where a pack came from, and for years after it
-left. The functions run in the book's thread."""
+"""The history of transfers between this institution and its partners, kept for tracing long after packs have left.
+
+These functions run on the database thread.
+"""
 
 from __future__ import annotations
 
@@ -9,16 +11,16 @@ from typing import Final, NamedTuple
 from consilium.applications.supply.model.transfers import Move, spans_of
 
 COUNTED: Final = -1
-"""In place of a number, where packs are not told apart."""
+"""The placeholder for `first` if packs are tracked by quantity."""
 
 
 class Trade(NamedTuple):
-    """Packs of a lot, from one institution to another: `first` is the first one's number, or COUNTED."""
+    """A transfer of packs of one lot between institutions. `first` is the first pack's number, or COUNTED."""
 
     shipment: bytes
     partner: bytes
     is_mine: bool
-    """Whether it left from here."""
+    """Whether this institution was the sender."""
     is_return: bool
     lot: bytes
     first: int
@@ -27,7 +29,7 @@ class Trade(NamedTuple):
 
 
 def write(file: sqlite3.Connection, move: Move, time_ms: int) -> None:
-    """What changes hands, or does not after all."""
+    """Record a transfer, or remove one that was cancelled."""
     shipment = move.of[0] if move.of else None
     if not isinstance(shipment, bytes):
         return
@@ -48,7 +50,7 @@ def write(file: sqlite3.Connection, move: Move, time_ms: int) -> None:
 
 
 def of_lot(file: sqlite3.Connection, lot: bytes, place: int | None = None) -> list[Trade]:
-    """All trades with packs of a lot, or with that one, in their order."""
+    """Return the transfers of a lot, or of its pack with number `place`, in chronological order."""
     asked = """SELECT shipment, partner, is_mine, is_return, lot, first, count, at_ms FROM trades
         JOIN shipments ON shipments.id = shipment WHERE lot = ? AND (? IS NULL OR ? BETWEEN first AND first + count - 1)
         ORDER BY at_ms, trades.rowid"""
@@ -56,7 +58,7 @@ def of_lot(file: sqlite3.Connection, lot: bytes, place: int | None = None) -> li
 
 
 def of_shipment(file: sqlite3.Connection, shipment: bytes) -> list[Trade]:
-    """What went with a shipment."""
+    """Return the transfers in one shipment."""
     asked = """SELECT shipment, partner, is_mine, is_return, lot, first, count, at_ms FROM trades
         JOIN shipments ON shipments.id = shipment WHERE shipment = ? ORDER BY lot, first"""
     return [_trade(row) for row in file.execute(asked, (shipment,))]

@@ -1,4 +1,4 @@
-"""What others send here: the ledger says that a shipment is on its way, and its sealed list what is in it."""
+"""Discover incoming shipments on the ledger and read their encrypted packing lists. Also build outgoing lists."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _SEEN: Final = "shipments"
 
 
 class Arrival(NamedTuple):
-    """A shipment to this institution. `listed` is None where its list cannot be had or read yet."""
+    """A shipment to this institution. `listed` is None if its packing list cannot be fetched or read yet."""
 
     id: bytes
     known: contract.Shipment
@@ -28,7 +28,7 @@ class Arrival(NamedTuple):
 
 
 async def look(session: Session, book: Book, others: Sequence[RpcClient] = ()) -> list[Arrival]:
-    """Write down what is on its way to here, within `Book.changing`. Returns the shipments that are new.
+    """Record incoming shipments in the database, within `Book.changing`, and return the new ones.
 
     Raises Refused `rpc.*`, `supply.book_unusable`.
     """
@@ -55,7 +55,7 @@ async def look(session: Session, book: Book, others: Sequence[RpcClient] = ()) -
 async def _list(
     session: Session, shipment: bytes, known: contract.Shipment, others: Sequence[RpcClient]
 ) -> packing_lists.ShipmentList | None:
-    """None where the sender has not left it, or left something else: its packs cannot be told apart then."""
+    """Return a shipment's packing list, or None if it is missing or invalid, so that its packs cannot be identified."""
     if known.text is None:
         return None
     try:
@@ -90,7 +90,7 @@ def _write(file: sqlite3.Connection, found: Sequence[Arrival], position: Cursor)
 
 
 def announce(file: sqlite3.Connection, shipment: bytes, listed: packing_lists.ShipmentList) -> None:
-    """These goods are on their way to here. What is here already stays as it is: no list takes it away."""
+    """Mark the goods on a packing list as incoming. A list never changes goods that are already in stock."""
     names = [tally.NOWHERE, *(one.name for one in listed.cases)]
     for case in listed.cases:
         state = stock.case_state(file, case.name)
@@ -121,7 +121,7 @@ def announce(file: sqlite3.Connection, shipment: bytes, listed: packing_lists.Sh
 
 
 def listed(file: sqlite3.Connection, shipment: bytes, sent: Sent) -> packing_lists.ShipmentList:
-    """The list of a shipment that leaves, which is written down."""
+    """Record an outgoing shipment and build its packing list."""
     file.execute("INSERT INTO shipments VALUES (?, ?, 1, ?, 1)", (shipment, sent.to, sent.is_return))
     rows = file.execute("SELECT * FROM packs WHERE shipment = ? ORDER BY lot, place", (shipment,))
     packs = rows.fetchall()

@@ -1,4 +1,4 @@
-"""What was on its way to here until its sender called it off: the ledger knows, and the book hears of it here."""
+"""Remove incoming goods from the local database if the ledger shows that their sender cancelled the shipment."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _CASES: str = """DELETE FROM cases WHERE state = 'coming' AND shipment = ?
 
 
 async def forget(session: Session, book: Book) -> None:
-    """Take out of the book what does not come any more, within `Book.changing`. Raises Refused `rpc.*`."""
+    """Remove goods that are no longer in transit, within `Book.changing`. Raises Refused `rpc.*`."""
     coming, counted = await book.ask(_coming), await book.ask(_counted)
     standing = await session.states(contract.SHIPMENTS, list(coming))
     state = CertifiedState(session.rpc)
@@ -36,19 +36,19 @@ async def forget(session: Session, book: Book) -> None:
 
 
 async def _travels(state: CertifiedState, pack: Pack) -> bool:
-    """Whether it is still in its shipment; of packs that are counted on the way nobody can tell."""
+    """Return whether a pack is still in its shipment. This is assumed for packs that are tracked by quantity."""
     party = await state.judge(lambda reader: packs.party_of(reader, pack.lot, pack.place))
     return party is None or party.state == "loose" or (party.who, party.state) == (pack.shipment, "sent")
 
 
 async def _left(state: CertifiedState, lot: bytes, shipment: bytes) -> int:
-    """How many packs of a lot travel with a shipment by count."""
+    """Return the quantity of a lot that is still in a shipment, according to the ledger."""
     there = await state.judge(lambda reader: packs.holdings(reader, lot, shipment[0] % packs.PAGES))
     return sum(one.count for one in there if one.party.who == shipment)
 
 
 def _counted(file: sqlite3.Connection) -> dict[bytes, dict[bytes, int]]:
-    """How many packs are coming by count: by shipment and lot."""
+    """Return the incoming quantities by shipment and lot."""
     found: dict[bytes, dict[bytes, int]] = defaultdict(dict)
     asked = "SELECT shipment, lot, SUM(count) FROM amounts WHERE state = 'coming' GROUP BY shipment, lot"
     for shipment, lot, count in file.execute(asked):
@@ -57,7 +57,7 @@ def _counted(file: sqlite3.Connection) -> dict[bytes, dict[bytes, int]]:
 
 
 def _take_out(file: sqlite3.Connection, shipment: bytes, lot: bytes, surplus: int) -> None:
-    """So many packs less that come by count: first those that lie in no case."""
+    """Reduce an incoming quantity by `surplus`, starting with packs that are not in a case."""
     asked = "SELECT * FROM amounts WHERE state = 'coming' AND shipment = ? AND lot = ? ORDER BY inside"
     for row in file.execute(asked, (shipment, lot)).fetchall():
         some = tally.Some(*row)
@@ -76,7 +76,10 @@ def _coming(file: sqlite3.Connection) -> dict[bytes, list[Pack]]:
 
 
 def _drop(file: sqlite3.Connection, shipment: bytes, gone: Iterable[Pack], *, is_over: bool) -> None:
-    """Packs that were made here stay known, so that nobody makes them twice."""
+    """Remove cancelled packs and empty cases.
+
+    Packs that were made here stay known, so they are not commissioned twice.
+    """
     names = [(one.gtin, one.serial) for one in gone]
     own = "state = 'coming' AND lot IN (SELECT id FROM lots WHERE origin != 'received')"
     file.executemany(
@@ -85,5 +88,5 @@ def _drop(file: sqlite3.Connection, shipment: bytes, gone: Iterable[Pack], *, is
     file.executemany("DELETE FROM packs WHERE gtin = ? AND serial = ? AND state = 'coming'", names)
     if is_over:
         file.execute("DELETE FROM amounts WHERE state = 'coming' AND shipment = ?", (shipment,))
-    while file.execute(_CASES, (shipment,)).rowcount:  # from the innermost case
+    while file.execute(_CASES, (shipment,)).rowcount:  # delete from the innermost case outwards
         pass

@@ -1,15 +1,14 @@
-"""Recording what happened: the events of an EPCIS document, in the institution's book and on the ledger.
+"""Capture the events of an EPCIS document in the institution's database and on the ledger.
 
     async with Book(path) as book:
         for outcome in await capture(session, book, raw):
             print(outcome.event.number, outcome.refusal or "recorded")
 
-Each event counts whole or not at all, and the document says nothing to who cannot read all of it. Events that follow
-each other go as one transaction. They are tried before, by the ledger's own rules, and those that it would refuse are
-left out: a refused transaction stands in the chain for good.
+Each event is atomic, and an invalid document is rejected entirely. Consecutive events share one transaction. A dry
+run first filters out those that the ledger would reject, because a rejected transaction stays on the chain
+permanently.
 
-What is signed stands in the book before it leaves. Whatever breaks off, `finish` brings it to its end, and so does the
-next document.
+Each signed transaction is saved before it is sent. `finish` or the next capture resumes it after an interruption.
 """
 
 from __future__ import annotations
@@ -61,10 +60,10 @@ from consilium.client import (
 from consilium.ledger.api import Operation, Refused, open_transaction
 
 TOGETHER_MAX: Final = 512
-"""Events of one transaction. Most of them join others."""
+"""The maximum number of events in one transaction. Most of their operations are merged."""
 TOO_MUCH: Final = ("codec.oversized", "transaction.too_heavy")
 ALONE: Final = (ErrorDeclaration, Hold, Recall, Transformation, VoidShipping)
-"""Events that take back what others did, or change what may be done: they go by themselves."""
+"""Events that get their own transaction, because they undo other events or change what is allowed."""
 NOT_COMING: Final = (contract.NOT_IN_SHIPMENT.code, MORE_THAN_THERE.code)
 KINDS: Final = {"page": contract.PAGE_LETTER, "shipment": contract.SHIPMENT_LETTER}
 
@@ -72,7 +71,7 @@ _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 
 
 class Outcome(NamedTuple):
-    """What became of an event. `is_known`: it counted before, or is another institution's."""
+    """The result of one event. `is_known` means that it was recorded earlier or belongs to another institution."""
 
     event: Event | ErrorDeclaration
     refusal: Refused | None = None
@@ -87,18 +86,21 @@ async def capture(
     *,
     by_count: bool = False,
 ) -> list[Outcome]:
-    """Record a document. `others` are nodes that are asked for lists too, where the session's own has none. `by_count`:
-    of packs that are made, only who sells one scans it.
+    """Record the events of an EPCIS document, and return the outcome of each.
 
-    Raises NotValid (`supply.bad_document`) where it is not valid: then nothing of it counts. Raises Refused `rpc.*`
-    where no answer came: the same document again brings to an end what was begun.
+    Args:
+        others: Further nodes to fetch lists from if the session's node lacks them.
+        by_count: Track newly commissioned packs by quantity until they are sold.
+
+    Raises:
+        NotValid: `supply.bad_document` if the document is invalid. Nothing is recorded.
+        Refused: `rpc.*` if a response was lost. Capture the same document again to resume.
     """
     return await Recorder(session, book, others).capture(document, by_count=by_count)
 
 
 class Recorder:
-    """For an institution where much happens at once: what is handed in while a transaction is under way goes with the
-    next one."""
+    """Batches concurrent captures: events that arrive during one transaction are submitted in the next."""
 
     def __init__(self, session: Session, book: Book, others: Sequence[RpcClient] = ()) -> None:
         self.session = session
@@ -108,7 +110,7 @@ class Recorder:
         self._working: asyncio.Task[None] | None = None
 
     async def capture(self, document: bytes, *, by_count: bool = False) -> list[Outcome]:
-        """Record a document. Raises as `capture`."""
+        """Record the events of an EPCIS document. Raises the same errors as the module's `capture`."""
         events = [
             msgspec.structs.replace(event, by_count=by_count) if isinstance(event, Commissioning) else event
             for event in await asyncio.to_thread(documents.read, document)
@@ -117,7 +119,7 @@ class Recorder:
         return await self.record([Reported(event, digest) for event in events])
 
     async def record(self, told: Sequence[Reported]) -> list[Outcome]:
-        """Record events, each after the one before it. Raises as `capture`."""
+        """Record events in order. Raises the same errors as `capture`."""
         loop = asyncio.get_running_loop()
         answers: list[asyncio.Future[Outcome]] = [loop.create_future() for _ in told]
         self._waiting.extend(zip(told, answers, strict=True))
@@ -131,7 +133,7 @@ class Recorder:
             part = list(islice(self._waiting, together))
             try:
                 done, together = await self._some([one for one, _ in part], together)
-            except Exception as error:  # noqa: BLE001 - whoever waits is told, and may try again
+            except Exception as error:  # noqa: BLE001 - waiting callers get the error and may retry
                 for _, answer in self._waiting:
                     if not answer.done():
                         answer.set_exception(error)
@@ -139,18 +141,18 @@ class Recorder:
                 return
             for outcome in done:
                 _, answer = self._waiting.popleft()
-                if not answer.done():  # nobody waits any more
+                if not answer.done():  # the caller may have cancelled
                     answer.set_result(outcome)
 
     async def _some(self, told: Sequence[Reported], together: int) -> tuple[list[Outcome], int]:
-        """What became of the first of these events, and how many to try together next."""
+        """Record a batch from the start of `told`. Return its outcomes and the size of the next batch to try."""
         refusal: Refused
         try:
             await finish(self.session, self.book, self._others)
             done = await _Together(self.session, self.book, self._others).record(told)
             await finish(self.session, self.book, self._others)
             return done, TOGETHER_MAX
-        except RefusedByLedger as by_ledger:  # something changed on the way
+        except RefusedByLedger as by_ledger:  # the state changed after the dry run
             refusal, together = by_ledger, 1
         except Refused as too_much:
             if too_much.code not in TOO_MUCH:
@@ -160,7 +162,7 @@ class Recorder:
 
 
 async def finish(session: Session, book: Book, others: Sequence[RpcClient] = ()) -> None:
-    """Bring to its end what was signed and not answered, and leave the lists that nodes lack.
+    """Resume the pending transaction, if any, and deliver the lists that the nodes still lack.
 
     Raises Refused `supply.anothers_book`.
     """
@@ -178,7 +180,7 @@ async def _leave(session: Session, book: Book, letter: Letter, others: Sequence[
 
 
 class _Together:
-    """One transaction of several events."""
+    """Builds and submits one transaction for several events."""
 
     def __init__(self, session: Session, book: Book, others: Sequence[RpcClient]) -> None:
         self._session = session
@@ -190,10 +192,10 @@ class _Together:
         self._has_forgotten = False
 
     async def record(self, told: Sequence[Reported]) -> list[Outcome]:
-        """What became of the first of these events: of as many as go together."""
+        """Record as many leading events as can share a transaction, and return their outcomes."""
         outcomes: list[Outcome] = []
         async with self._book.changing():
-            if await self._book.waiting() is not None:  # another program was faster
+            if await self._book.waiting() is not None:  # another process submitted first
                 return outcomes
             self._facts.time_ms = await self._session.tip_ms()
             for one in told:
@@ -216,7 +218,7 @@ class _Together:
                 raise
             await self._book.take_back()
             is_stale = isinstance(one.event, Receiving) and refusal.code in NOT_COMING
-            if is_stale and not self._has_forgotten:  # it may have been called off, and sent again
+            if is_stale and not self._has_forgotten:  # the shipment may have been cancelled and sent again
                 self._has_forgotten = True
                 await cancelled_shipments.forget(self._session, self._book)
                 self._facts.has_looked = False
@@ -227,7 +229,7 @@ class _Together:
 
     async def _decide(self, one: Reported) -> Decided:
         facts = self._facts
-        while True:  # each round knows more
+        while True:  # each round looks up one more missing fact
             try:
                 return await self._book.trying(lambda file: decide(file, one, facts))
             except stock.Unlisted as unlisted:
@@ -250,7 +252,7 @@ class _Together:
                 facts.places[name] = who or (firm.who if firm else None)
 
     async def _rehearse(self, decided: Decided) -> None:
-        """Raises RefusedByLedger where the ledger would refuse."""
+        """Dry-run an event's operations. Raises RefusedByLedger if the ledger would reject them."""
         for acts, counts in ((decided.asked, False), (decided.acts, True)):
             tried = [one for act in acts for one in self._alone(act)]
             if tried:
@@ -259,7 +261,7 @@ class _Together:
                     self._state = self._state.after(changes)
 
     def _alone(self, act: Act) -> list[Operation]:
-        """An act by itself: what is sent to somebody together has one shipment in the end."""
+        """Return the operations for a dry run of one move. Each send gets a temporary id, as they are merged later."""
         shipments = self._facts.shipments
         if isinstance(act, Move) and act.kind == "send":
             name = new_id()
@@ -284,19 +286,19 @@ class _Together:
         return [one for one in dict.fromkeys(sent) if isinstance(one, bytes)]
 
     async def _list(self, shipment: bytes) -> Letter:
-        """The sealed list of a shipment, whose digest the ledger is told."""
+        """Build and encrypt a shipment's packing list, and store its digest for the ledger."""
         sent = self._facts.shipments[shipment]
         listed = await self._book.ask(lambda file: arrivals.listed(file, shipment, sent))
         receiver = await self._session.identity_of(sent.to)
         text = packing_lists.seal(listed, receiver.encryption_key)
         if len(text) > private_data.LETTER_BYTES_MAX or len(listed.cases) > packing_lists.CASES_MAX:
             raise Refused(
-                "codec.oversized", f"the list of a shipment: {len(text)} bytes, {len(listed.cases)} cases"
+                "codec.oversized", f"the packing list: {len(text)} bytes, {len(listed.cases)} cases"
             )
         sent.text = letter_digest(text)
         return Letter(shipment, "shipment", text)
 
 
 def _is_verdict(refusal: Refused) -> bool:
-    """Whether somebody said no to an event, and nothing broke."""
+    """Return whether an error is a rejection of the event and not a technical failure."""
     return refusal.code.startswith("supply.") and refusal.code != BOOK_UNUSABLE.code

@@ -1,10 +1,10 @@
-"""What an event does: to an institution's book, at once, and on the ledger, as acts that are tried next.
+"""Apply an event to the inventory database, and return the ledger operations for it, which are dry-run next.
 
-The book refuses what the ledger cannot see: cases, serial numbers, who recorded what. Whoever names a pack that is not
-here gets the answer from the ledger, which knows where it is.
+The database checks what the ledger cannot see: cases, serial numbers and who recorded an event. If an event refers
+to a pack that is not here, the ledger supplies the error, because it knows where the pack is.
 
-These functions run in the book's thread, within `Book.trying`. What neither book nor event says is asked for by raising
-Unknown; then the event is decided anew.
+These functions run on the database thread, within `Book.trying`. If they need outside information, they raise
+Unknown, and the caller looks it up and tries the event again.
 """
 
 from __future__ import annotations
@@ -58,12 +58,12 @@ from consilium.applications.supply.workflows import lot_transfers
 from consilium.contracts.api import DAY_MS
 
 UNSAID_MS: Final = 10 * 366 * DAY_MS
-"""So long a lot is kept whose last day nobody said."""
+"""The lifetime of a lot whose expiry date is not stated."""
 HERE: Final[tuple[State, ...]] = ("held",)
 HERE_OR_ASIDE: Final[tuple[State, ...]] = ("held", "aside")
 OPENED: Final[tuple[State, ...]] = ("opened",)
 ASIDE: Final = frozenset(("damaged", "disposed", "expired", "non_sellable_other"))
-"""Why goods are not given to anybody that nobody suspects: they may go back."""
+"""The dispositions that block dispensing without making goods suspect, so that they can still be returned."""
 _Lifted = TypeVar("_Lifted", Hold, Recall)
 _T = TypeVar("_T")
 _EMPTIED: Final = "emptied "
@@ -72,7 +72,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Unknown(Exception):
-    """No error: what is to be found out first. `kind` is one of the dictionaries of Facts."""
+    """A signal that the caller must look something up and try again. `kind` says which part of `Facts` is missing."""
 
     def __init__(self, kind: str, name: str) -> None:
         super().__init__(f"{kind} {name}")
@@ -81,14 +81,14 @@ class Unknown(Exception):
 
 
 class Reported(NamedTuple):
-    """An event, and the document that it stands in, by its digest."""
+    """An event and the digest of its document."""
 
     event: Event | ErrorDeclaration
     document: bytes
 
 
 class Emptied(NamedTuple):
-    """What lay in a case of which an event said that all came out; amounts by their lots' names on the ledger."""
+    """The former contents of a case that was unpacked completely. Quantities are keyed by ledger lot id."""
 
     packs: list[gs1_keys.Pack]
     cases: list[str]
@@ -96,8 +96,11 @@ class Emptied(NamedTuple):
 
 
 class Decided(NamedTuple):
-    """What is to be done on the ledger. `asked` is tried and never sent: it only finds out whose the packs are.
-    `is_known`: it was recorded before, and has no second effect."""
+    """The ledger operations for an event.
+
+    `asked` is only dry-run, to find out who holds the packs. `is_known` marks a duplicate event, which has no
+    effect.
+    """
 
     acts: Sequence[Act] = ()
     asked: Sequence[Act] = ()
@@ -106,8 +109,11 @@ class Decided(NamedTuple):
 
 @dataclass
 class Facts:
-    """What was found out beside the book: who has which company prefix, who is at which place, where makers' lists have
-    a pack. `shipments` are those that are made ready; `pages`, of the maker's own list, those that change."""
+    """Information from outside the database: company prefixes, locations and entries of manufacturers' lists.
+
+    `shipments` holds the shipments that are being prepared, and `pages` the changed pages of this manufacturer's
+    own list.
+    """
 
     me: bytes
     time_ms: int
@@ -119,24 +125,24 @@ class Facts:
     pages: set[tuple[str, int]] = field(default_factory=set)
 
     def firm(self, gtin: str) -> Firm | None:
-        """Who makes a product. Raises Unknown."""
+        """Return a product's manufacturer. Raises Unknown if it has not been looked up yet."""
         if gtin not in self.firms:
             raise Unknown("firms", gtin)
         return self.firms[gtin]
 
     def at(self, gln: str) -> bytes | None:
-        """Who is at a place. Raises Unknown."""
+        """Return the institution at a location. Raises Unknown if it has not been looked up yet."""
         if gln not in self.places:
             raise Unknown("places", gln)
         return self.places[gln]
 
     def look(self) -> None:
-        """See what others sent here. Raises Unknown, once."""
+        """Raise Unknown unless incoming shipments have been checked already."""
         if not self.has_looked:
             raise Unknown("arrivals", "")
 
     def ready(self, to: bytes, is_return: bool, goods: stock.Goods) -> bytes:
-        """A shipment that has room for so much more."""
+        """Add the goods to a prepared shipment that has room for them, or start a new one. Return its id."""
         lots = {one.lot for one in goods.packs.values()} | {one.lot for one in goods.amounts}
         for shipment, sent in self.shipments.items():
             has_room = sent.packs + len(goods.packs) <= LISTED_MAX and len(sent.lots | lots) <= LOTS_MAX
@@ -150,14 +156,14 @@ class Facts:
 
 
 def decide(file: sqlite3.Connection, told: Reported, facts: Facts) -> Decided:
-    """What an event does. Raises Refused `supply.*`, Unknown, `stock.Unlisted`."""
+    """Apply an event and return its ledger operations. Raises Refused `supply.*`, Unknown, `stock.Unlisted`."""
     event = told.event
     if isinstance(event, ErrorDeclaration):
         return _written(file, _take_back(file, event.event, facts), facts)
     if _is_known(file, event, told.document):
         return Decided(is_known=True)
     if event.place and facts.at(event.place) not in (None, facts.me):
-        return Decided(is_known=True)  # history that came with the goods: who was there recorded it
+        return Decided(is_known=True)  # upstream history, which the institution at that location recorded
     decided = _written(file, _decide(file, event, facts), facts)
     file.execute(
         "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, 0)",
@@ -167,7 +173,7 @@ def decide(file: sqlite3.Connection, told: Reported, facts: Facts) -> Decided:
 
 
 def _written(file: sqlite3.Connection, decided: Decided, facts: Facts) -> Decided:
-    """The same, with what changes hands in the book; as the ledger tells the packs apart."""
+    """Adapt the operations to their lots' tracking modes, and record their transfers in the database."""
     acts, asked = ([_as_told(file, act) for act in part] for part in (decided.acts, decided.asked))
     for act in acts:
         if isinstance(act, Move):
@@ -176,7 +182,7 @@ def _written(file: sqlite3.Connection, decided: Decided, facts: Facts) -> Decide
 
 
 def _as_told(file: sqlite3.Connection, act: Act) -> Act:
-    """Packs that travel by count until they are sold have numbers for a sale alone."""
+    """Replace pack numbers with quantities for `sales` lots, whose packs are identified only in a sale."""
     if not isinstance(act, Move) or act.kind in ("sell", "reverse"):
         return act
     numbered, counted = dict(act.places.numbered), dict(act.places.counted)
@@ -187,7 +193,7 @@ def _as_told(file: sqlite3.Connection, act: Act) -> Act:
 
 
 def _is_known(file: sqlite3.Connection, event: Event, document: bytes) -> bool:
-    """Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
+    """Return whether an event is already recorded. Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
     known = file.execute(
         "SELECT hash, document, number FROM events WHERE id = ? OR (hash = ? AND ? = ?)",
         (event.id, event.hash, event.id, event.hash),
@@ -197,7 +203,7 @@ def _is_known(file: sqlite3.Connection, event: Event, document: bytes) -> bool:
     if known[0] != event.hash:
         raise ID_CONFLICT(event.id)
     if known[1] == document and known[2] != event.number:
-        raise REPEATED_EVENT(f"it is event {known[2]} too")
+        raise REPEATED_EVENT(f"it repeats event {known[2]}")
     return True
 
 
@@ -240,7 +246,7 @@ def _decide(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
             return Decided()
 
 
-# --- making ---------------------------------------------------------------------------------------------------------
+# --- commissioning ----------------------------------------------------------------------------------------------------
 
 
 def _make(
@@ -251,7 +257,10 @@ def _make(
     facts: Facts,
     made_of: Sequence[bytes],
 ) -> list[Act]:
-    """New packs, and cases. What is received from outside has no prefix: its maker is no member."""
+    """Create new packs and cases.
+
+    Goods from outside have no company prefix, because their manufacturer is not a member.
+    """
     is_outside = isinstance(event, Receiving)
     number = "" if isinstance(event, Receiving) else event.lot
     last_day = None if isinstance(event, Receiving) else event.last_day
@@ -301,7 +310,7 @@ def _make(
 
 
 def _loosened(file: sqlite3.Connection, amounts: Iterable[Amount], facts: Facts) -> list[Act]:
-    """What the ledger is told before packs with serial numbers leave their maker by count."""
+    """Return the operations that convert serialised lots to `sales` mode before their packs are moved by quantity."""
     acts: list[Act] = []
     for lot in lot_transfers.to_loosen(file, amounts):
         told, changed = lot_transfers.loosen(file, lot, _own_prefix(lot.gtin, facts))
@@ -313,7 +322,7 @@ def _loosened(file: sqlite3.Connection, amounts: Iterable[Amount], facts: Facts)
 def _own_prefix(gtin: str, facts: Facts) -> str:
     firm = facts.firm(gtin)
     if firm is None or firm.who != facts.me:
-        raise contract.NOT_ACCREDITED(f"{gtin} is another firm's")
+        raise contract.NOT_ACCREDITED(f"{gtin} belongs to another company")
     return firm.prefix
 
 
@@ -326,7 +335,7 @@ def _lot_for(
     origin: Origin,
     facts: Facts,
 ) -> Lot:
-    """This institution's lot with that number, or a new one."""
+    """Return this institution's unexpired lot with this number, creating it if necessary."""
     until_ms = None if last_day is None else midnight_after(last_day)
     mine = [
         one
@@ -335,7 +344,7 @@ def _lot_for(
     ]
     if mine:
         if until_ms not in (None, mine[-1].until_ms):
-            raise contract.BAD_PERIOD(f"lot {name} ends on another day")
+            raise contract.BAD_PERIOD(f"lot {name} has a different expiry date")
         return mine[-1]
     until_ms = until_ms or (facts.time_ms + UNSAID_MS) // DAY_MS * DAY_MS
     lot = Lot(new_id(), gtin, name, until_ms, told, 0, origin)
@@ -344,7 +353,7 @@ def _lot_for(
 
 
 def midnight_after(day: date) -> int:
-    """When a last day is over."""
+    """Return the end of a date (UTC) in milliseconds since 1970."""
     after = datetime(day.year, day.month, day.day, tzinfo=UTC) + timedelta(days=1)
     return (after - _EPOCH) // timedelta(milliseconds=1)
 
@@ -368,12 +377,12 @@ def _pack(file: sqlite3.Connection, event: Packing, facts: Facts) -> Decided:
         stock.require_no_cycle(file, str(item), case)
         outer = stock.inside_of(file, str(item))
         if outer and stock.case_state(file, str(item)) == "held":
-            raise ALREADY_PACKED(f"{item} stands in {outer}")
+            raise ALREADY_PACKED(f"{item} is in {outer}")
     loosened = _loosened(file, event.amounts, facts)
     goods = stock.pick(file, event.items, event.amounts, HERE, facts.listed, alone=True)
     for known in goods.packs.values():
         if known.state == "held" and known.inside and known.inside not in goods.cases:
-            raise ALREADY_PACKED(f"{known.serial} lies in {known.inside}")
+            raise ALREADY_PACKED(f"{known.serial} is in {known.inside}")
     stock.put_into(file, goods, event.items, case)
     return Decided(loosened, asked=_whose(goods))
 
@@ -414,7 +423,7 @@ def _unpack(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided
 def _counted_in(
     file: sqlite3.Connection, packs: Sequence[gs1_keys.Pack], there: Sequence[tally.Some], facts: Facts
 ) -> dict[gs1_keys.Pack, tally.Some]:
-    """Those of these packs that lie in a case among others that are counted. Raises NOT_IN_CASE where it has less."""
+    """Return the packs that a case holds as part of a quantity. Raises NOT_IN_CASE if it holds too few."""
     by_lot = {one.lot: one for one in there if tally.until_sold(file, one.lot)}
     if not by_lot:
         return {}
@@ -429,7 +438,7 @@ def _counted_in(
 
 
 def _note(file: sqlite3.Connection, name: str, said: object) -> None:
-    """What an event does not say itself, for when it is declared wrong."""
+    """Save details that an event does not state, in case an error declaration later undoes it."""
     file.execute(
         "INSERT INTO seen VALUES (?, ?) ON CONFLICT (what) DO UPDATE SET place = excluded.place",
         (name, msgspec.json.encode(said).decode()),
@@ -442,12 +451,12 @@ def _noted(file: sqlite3.Connection, name: str, kind: type[_T]) -> _T | None:
 
 
 def _refill(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided:
-    """Lay what came out of a case into it again."""
+    """Undo an unpacking by putting the items back into the case."""
     told = _told(event)
     if not event.items and not event.amounts:
         emptied = _noted(file, _EMPTIED + event.id, Emptied)
         if emptied is None:
-            raise NOT_TAKEN_BACK("nobody noted what came out")
+            raise NOT_TAKEN_BACK("the former contents of the case were not recorded")
         lots = [(lot, count) for name, count in emptied.amounts for lot in lots_of(file, "id = ?", name)]
         told["items"] = (*emptied.packs, *(gs1_keys.Other(name) for name in emptied.cases))
         told["amounts"] = tuple(Amount(gs1_keys.Lot(lot.gtin, lot.lot), count) for lot, count in lots)
@@ -455,7 +464,7 @@ def _refill(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided
 
 
 def _of_case(file: sqlite3.Connection, amount: Amount, there: Sequence[tally.Some]) -> Iterable[tally.Some]:
-    """So many packs of those that lie in a case."""
+    """Yield a quantity from among the packs in a case."""
     left = amount.count
     for some in there:
         (lot,) = lots_of(file, "id = ?", some.lot)
@@ -472,7 +481,7 @@ def _of_case(file: sqlite3.Connection, amount: Amount, there: Sequence[tally.Som
         raise NOT_IN_CASE(f"{left} of {amount.of}")
 
 
-# --- hand-over ------------------------------------------------------------------------------------------------------
+# --- shipping and receiving -------------------------------------------------------------------------------------------
 
 
 def _ship(file: sqlite3.Connection, event: Shipping, facts: Facts) -> Decided:
@@ -504,7 +513,7 @@ def _sent(
 
 
 def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
-    """As much as fits into a shipment at a time; cases go with the first."""
+    """Split goods into parts that each fit in one shipment. The cases go with the first part."""
     part, lots = stock.Goods(cases=goods.cases), set[bytes]()
     every: list[Pack | tally.Some] = [*goods.packs.values(), *goods.amounts]
     for one in every:
@@ -531,12 +540,12 @@ def _call_off(file: sqlite3.Connection, event: VoidShipping | Shipping, facts: F
 
 
 def _send_again(file: sqlite3.Connection, event: VoidShipping, facts: Facts) -> Decided:
-    """What was called off by mistake: it left after all, to whom it had been sent."""
+    """Undo the cancellation of a shipment by shipping the goods to the same receiver again."""
     shipments = _noted(file, _CALLED_OFF + event.id, list[bytes]) or []
     asked = "SELECT partner, is_return FROM shipments WHERE id = ?"
     went = {file.execute(asked, (one,)).fetchone() for one in shipments}
     if len(went) != 1:
-        raise NOT_TAKEN_BACK("the goods had been sent to several")
+        raise NOT_TAKEN_BACK("the goods had been sent to several receivers")
     ((to, is_return),) = went
     goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE if is_return else HERE, facts.listed)
     _require_not_aside(goods, is_return)
@@ -544,7 +553,7 @@ def _send_again(file: sqlite3.Connection, event: VoidShipping, facts: Facts) -> 
 
 
 def _receive(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decided:
-    """What a member sent; from anybody else, goods that are new here."""
+    """Receive goods that a member shipped, or register goods from a non-member as new."""
     if event.amounts or not all(_state(file, item) == "coming" for item in event.items):
         facts.look()
     is_new = [_state(file, item) is None and not _comes_by_count(file, item) for item in event.items]
@@ -559,7 +568,7 @@ def _receive(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decide
             raise contract.NOT_IN_SHIPMENT(str(amount.of))
     goods = stock.pick(file, event.items, event.amounts, ("coming",), facts.listed, alone=True)
     if any(one != "coming" for one in goods.states):
-        raise contract.NOT_IN_SHIPMENT("some of it is not on its way to here")
+        raise contract.NOT_IN_SHIPMENT("some of the goods are not in an incoming shipment")
     acts = [
         act._replace(kind="call_off") if _is_mine(file, act.of[0]) else act
         for act in _by_shipment("receive", goods)
@@ -569,8 +578,11 @@ def _receive(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decide
 
 
 def _hand_back(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decided:
-    """A receipt that did not happen like that. The ledger gives nobody goods without their word, so these are on their
-    way back until the sender takes them. The right receipt, if one follows, calls that off."""
+    """Undo a receiving event by starting a return to the sender.
+
+    The ledger never assigns goods without the receiver's consent, so they stay in transit until the sender accepts
+    them. A corrected receiving event cancels the return.
+    """
     goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
     lots = {one.lot: one.place for one in goods.packs.values()} | {
         one.lot: trades.COUNTED for one in goods.amounts
@@ -587,7 +599,7 @@ def _hand_back(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Deci
 
 
 def _is_mine(file: sqlite3.Connection, shipment: Hashable) -> bool:
-    """Whether a shipment left from here."""
+    """Return whether this institution sent the shipment."""
     found = file.execute("SELECT is_mine FROM shipments WHERE id = ?", (shipment,)).fetchone()
     return found is not None and bool(found[0])
 
@@ -608,30 +620,30 @@ def _is_coming(file: sqlite3.Connection, amounts: Iterable[Amount]) -> bool:
 
 
 def _comes_by_count(file: sqlite3.Connection, item: gs1_keys.Key) -> bool:
-    """Whether a pack may be among those that somebody sends here by count: its maker's list says so."""
+    """Return whether a pack could be part of an incoming quantity, which its manufacturer's list can confirm."""
     return isinstance(item, gs1_keys.Pack) and "sales" in _coming_told(file, item.gtin)
 
 
 def _coming_told(file: sqlite3.Connection, gtin: str) -> set[str]:
-    """How packs of a product are told apart that come by count."""
+    """Return the tracking modes of a product's incoming quantities."""
     asked = """SELECT DISTINCT told FROM amounts JOIN lots ON lots.id = amounts.lot
         WHERE state = 'coming' AND gtin = ?"""
     return {told for (told,) in file.execute(asked, (gtin,))}
 
 
 def _from_outside(file: sqlite3.Connection, event: Receiving, facts: Facts) -> list[Act]:
-    """What a member made is in its list: then somebody has it, and it does not come from outside."""
+    """Register goods from outside the network. Reject packs that a member made, because a member must hold them."""
     for item in event.items:
         if isinstance(item, gs1_keys.Pack) and facts.firm(item.gtin) is not None:
             if item not in facts.listed:
                 raise stock.Unlisted(item)
             if facts.listed[item] is None:
                 raise contract.UNKNOWN(f"its maker's list has no {item}")
-            raise contract.NOT_IN_SHIPMENT(f"{item} is another's")
+            raise contract.NOT_IN_SHIPMENT(f"{item} is held by another institution")
     return _make(file, event, event.items, event.amounts, facts, ())
 
 
-# --- the end of packs -----------------------------------------------------------------------------------------------
+# --- selling, decommissioning and blocking ----------------------------------------------------------------------------
 
 
 def _sell(file: sqlite3.Connection, event: Dispensing, facts: Facts) -> Decided:
@@ -688,11 +700,11 @@ def _recall(file: sqlite3.Connection, event: Recall, facts: Facts) -> list[Act]:
     return [contract.Recall(lot, "patients", None) for lot in lots]
 
 
-# --- what did not happen --------------------------------------------------------------------------------------------
+# --- error declarations -----------------------------------------------------------------------------------------------
 
 
 def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
-    """Undo what an event did, as long as nobody has built on it."""
+    """Undo an event, provided that no later event depends on it."""
     known = file.execute("SELECT hash, is_void FROM events WHERE id = ?", (event.id,)).fetchone()
     if known is None:
         raise NOT_THE_AUTHOR(event.id)
@@ -735,14 +747,14 @@ def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
 
 
 def _restore(file: sqlite3.Connection, event: Event, why: contract.Mistaken, facts: Facts) -> list[Act]:
-    """Packs that are still there, whatever was said of them."""
+    """Return wrongly decommissioned packs to stock."""
     goods = stock.pick(file, event.items, event.amounts, (why,), facts.listed, alone=True)
     stock.put(file, goods, "held")
     return _moves("resume", places_of(goods), why)
 
 
 def _reverse(file: sqlite3.Connection, event: Correction | Dispensing, facts: Facts) -> Decided:
-    """The ledger knows the last day on which some packs were sold; this book, each pack's."""
+    """Reverse a sale, checking each pack's own date of sale. The ledger knows only the latest date for a group."""
     goods = stock.pick(file, event.items, event.amounts, ("sold", "opened"), facts.listed, alone=True)
     for one in goods.packs.values():
         if one.state in ("sold", "opened"):
@@ -761,11 +773,11 @@ def _told(event: Packing | Unpacking) -> dict[str, Any]:
     return {name: getattr(event, name) for name in event.__struct_fields__ if name != "case"}
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internals --------------------------------------------------------------------------------------------------------
 
 
 def places_of(goods: stock.Goods) -> Places:
-    """Goods as the ledger calls them."""
+    """Convert goods to the ledger's pack numbers and quantities."""
     numbered: dict[bytes, list[int]] = defaultdict(list)
     counted: dict[bytes, int] = defaultdict(int)
     for pack in goods.packs.values():
@@ -790,7 +802,7 @@ def _by_shipment(kind: str, goods: stock.Goods) -> Iterable[Move]:
 
 
 def _whose(goods: stock.Goods) -> list[Act]:
-    """To find out from the ledger why goods are not here, where they are not."""
+    """Return operations whose dry run makes the ledger explain why goods are not in stock, or none if they all are."""
     if goods.states <= {"held"}:
         return []
     places = places_of(goods)

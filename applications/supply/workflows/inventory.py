@@ -1,4 +1,4 @@
-"""What an institution has, by its own book: lot by lot, what is coming, and what a recall finds here."""
+"""Inventory reports from the local database: stock by lot, incoming shipments and recalled lots."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ RECALLED: Final = contract.RECALL_CHANGED.name
 
 
 class Row(NamedTuple):
-    """A lot, and how many packs of it are in which state."""
+    """A lot and its number of packs in each state."""
 
     lot: Lot
     packs: Mapping[State, int]
 
 
 class Coming(NamedTuple):
-    """A shipment that somebody sent here, and what is still on its way of it."""
+    """An incoming shipment and the goods that are still in transit."""
 
     id: bytes
     sender: bytes
@@ -39,8 +39,7 @@ class Coming(NamedTuple):
 
 
 class Found(NamedTuple):
-    """A recalled lot of which packs are or were here. `by` is the lot that was recalled: this one, or one that it is
-    made of."""
+    """A recalled lot that this institution holds or held. `by` is the id of the recalled lot or ingredient lot."""
 
     row: Row
     by: bytes
@@ -48,7 +47,7 @@ class Found(NamedTuple):
 
 
 async def rows(book: Book) -> list[Row]:
-    """All lots that are or were here, by product and number."""
+    """Return every lot that this institution holds or held, sorted by product and expiry."""
     counts: dict[bytes, dict[State, int]] = defaultdict(dict)
     for one in await book.stock():
         counts[one.lot][one.state] = one.packs
@@ -58,7 +57,7 @@ async def rows(book: Book) -> list[Row]:
 
 
 async def coming(session: Session, book: Book) -> list[Coming]:
-    """What others sent here, and nobody received. Raises Refused `rpc.*`, `supply.anothers_book`."""
+    """Synchronise and return the shipments that await receiving. Raises Refused `rpc.*`, `supply.anothers_book`."""
     await book.require_owner(session.identity)
     async with book.changing():
         await arrivals.look(session, book)
@@ -73,7 +72,7 @@ async def coming(session: Session, book: Book) -> list[Coming]:
 
 
 async def recalls_here(session: Session, book: Book) -> list[Found]:
-    """The recalled lots of which this institution has or had packs."""
+    """Return the recalled lots of which this institution holds or held packs."""
     every, mine = await recalled(session), await rows(book)
     known = await session.states(contract.LOTS, [one.lot.id for one in mine])
     return [
@@ -85,7 +84,7 @@ async def recalls_here(session: Session, book: Book) -> list[Found]:
 
 
 async def watched(session: Session, book: Book) -> AsyncIterator[list[Found]]:
-    """The same, and from then on each time those that are new. It has no end."""
+    """Yield this institution's recalled lots, and then each new batch of them, indefinitely."""
     known: dict[bytes, None] = {}
     cursor = await EventCursor.from_now(session.rpc, [RECALLED])
     async with aclosing(cursor.follow()) as recalls:
@@ -107,7 +106,7 @@ def _coming(file: sqlite3.Connection) -> list[Coming]:
 
 
 def _goods(file: sqlite3.Connection, shipment: bytes) -> tuple[Named, int]:
-    """What is to be received of a shipment: outer cases for all that is in them."""
+    """Return a shipment's top-level cases, packs and quantities, and its total number of packs."""
     cases = file.execute(
         "SELECT name FROM cases WHERE shipment = ? AND state = 'coming' AND inside = ''", (shipment,)
     )
@@ -130,12 +129,12 @@ def _goods(file: sqlite3.Connection, shipment: bytes) -> tuple[Named, int]:
 
 
 def _case(name: str) -> gs1_keys.Key:
-    """A case by its name in the book."""
+    """Parse a case's name from the database into its key."""
     return codes.identified(gs1_keys.SITE + name if name[0].isdigit() else name)
 
 
 def all_of(found: Sequence[Coming]) -> Named:
-    """The goods of several shipments."""
+    """Combine the goods of several shipments."""
     return Named(
         tuple(item for one in found for item in one.goods.items),
         tuple(amount for one in found for amount in one.goods.amounts),
@@ -143,18 +142,18 @@ def all_of(found: Sequence[Coming]) -> Named:
 
 
 async def shipment_of(book: Book, key: gs1_keys.Key) -> bytes:
-    """The shipment with which a pack or case left last. Raises Refused `supply.not_in_shipment`."""
+    """Return the id of the shipment in which a pack or case last left. Raises Refused `supply.not_in_shipment`."""
     asked = """SELECT shipment FROM packs WHERE gtin = ? AND serial = ? AND state = 'sent'
         UNION SELECT shipment FROM cases WHERE name = ? AND state = 'sent'"""
     named = (getattr(key, "gtin", ""), getattr(key, "serial", ""), str(key))
     found = await book.ask(lambda file: file.execute(asked, named).fetchone())
     if found is None:
-        raise contract.NOT_IN_SHIPMENT(f"{key} did not leave from here last")
+        raise contract.NOT_IN_SHIPMENT(f"{key} is not recorded as shipped by this institution")
     return bytes(found[0])
 
 
 async def clear(session: Session, book: Book) -> list[bytes]:
-    """Take lots of the book that are past their last day out of the ledger's state. Returns those that were there."""
+    """Remove the database's expired lots from the ledger's state, and return those that were still there."""
     time_ms = await session.tip_ms()
     ended = await book.ask(lambda file: [one.id for one in lots_of(file, "until_ms <= ?", time_ms)])
     standing = await session.states(contract.LOTS, ended)

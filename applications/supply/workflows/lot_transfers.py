@@ -1,9 +1,8 @@
-"""A lot whose packs have serial numbers, and leave their maker by count all the same: wholesalers then hand them on
-without scanning each, and only who sells them does.
+"""Convert serialised packs to tracking by quantity, so that wholesalers need not scan them and only the seller does.
 
-Nobody says so before: the first shipment by count shows it. Which packs leave with it is not known. So all that the
-maker has at hand go over to a lot of their own, of the same name, whose packs are told apart when they are sold. Packs
-that left by number, or lie in a case, stay what they are. The functions run in the book's thread.
+The manufacturer's first shipment by quantity triggers this. It is unknown which packs that shipment contains, so
+all unpacked packs in stock move to a new `sales` lot with the same lot number. Packs that were shipped by serial
+number or are in a case stay in the original lot. These functions run on the database thread.
 """
 
 from __future__ import annotations
@@ -21,8 +20,10 @@ from consilium.applications.supply.store.database import Lot, lots_of
 
 
 def to_loosen(file: sqlite3.Connection, amounts: Iterable[Amount]) -> list[Lot]:
-    """Lots made here of which somebody moves packs by count, while their packs are told apart. Who does not say which
-    of several lots it is means none."""
+    """Return this manufacturer's serialised lots that an event moves by quantity.
+
+    An ambiguous product matches none.
+    """
     found: list[Lot] = []
     for amount in amounts:
         if not isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
@@ -36,8 +37,7 @@ def to_loosen(file: sqlite3.Connection, amounts: Iterable[Amount]) -> list[Lot]:
 
 
 def loosen(file: sqlite3.Connection, lot: Lot, prefix: str) -> tuple[list[Act], set[tuple[str, int]]]:
-    """From now on the packs of a lot that are at hand travel by count. Returns what the ledger is told, and the pages
-    of the maker's list that change by it."""
+    """Move a lot's unpacked stock to a `sales` lot. Return the ledger operations and the changed pages of the list."""
     moved = _at_hand(file, lot.id)
     same = "gtin = ? AND lot = ? AND told = 'sales' AND origin = 'made' AND until_ms = ?"
     known = lots_of(file, same, lot.gtin, lot.lot, lot.until_ms)
@@ -60,7 +60,7 @@ def loosen(file: sqlite3.Connection, lot: Lot, prefix: str) -> tuple[list[Act], 
 
 
 def whole_lot(file: sqlite3.Connection, lot: bytes) -> list[Lot]:
-    """A lot as it stands on its packs: some of it may travel by number, and some by count."""
+    """Return all ledger lots that share this lot's printed number and expiry, whatever their tracking mode."""
     found = lots_of(file, "id = ?", lot)
     same = "gtin = ? AND lot = ? AND lot != '' AND until_ms = ? AND id != ?"
     return found + [
@@ -76,7 +76,7 @@ def _at_hand(file: sqlite3.Connection, lot: bytes) -> list[int]:
 def _list_anew(
     file: sqlite3.Connection, lot: bytes, into: bytes, places: Mapping[int, int]
 ) -> set[tuple[str, int]]:
-    """Packs that had left and came back are on the maker's list already: it says there which lot they are of."""
+    """Update the serial number list for converted packs that were shipped and returned. Return the changed pages."""
     changed = set()
     rows = file.execute("SELECT gtin, number, first, count FROM pages WHERE lot = ?", (lot,)).fetchall()
     for gtin, number, first, count in rows:

@@ -1,7 +1,7 @@
-"""Recalls: which lots, who has packs of them, who has answered; and whether one's own notes are among them.
+"""Recall queries: the recalled lots, their holders and responses, and a patient's affected packs.
 
-A recall reaches people without anybody knowing who they are: every wallet reads the same lists, of all lots that were
-recalled in the last years, and compares its notes with them by itself.
+Recalls reach patients anonymously. Every wallet downloads the same lists of recently recalled lots and compares its
+pack receipts with them locally.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from consilium.client import CertifiedState, Session, registry, slices
 from consilium.contracts.api import DAY_MS
 
 MONTHS: Final = 72
-"""So far back recalls are looked up, by everybody alike: who asked for less would say when they got something."""
+"""How many months of recalls every client fetches. A shorter query would reveal when a patient got a pack."""
 MONTH_MS: Final = 30 * DAY_MS
 SETS_ASIDE: Final = ("held", "suspect")
-"""States of packs that somebody still has on the shelf."""
+"""The states of packs that are still on an institution's shelves."""
 
 
 async def recalled(session: Session) -> dict[bytes, Recalled]:
-    """The lots that are recalled, the latest last."""
+    """Return the recalls by lot id, oldest first."""
     now_ms = await session.tip_ms()
     months = [contract.month_key(max(0, now_ms - ago * MONTH_MS)) for ago in reversed(range(MONTHS))]
     lists = await session.states(contract.RECALLS, list(dict.fromkeys(months)))
@@ -41,7 +41,7 @@ async def recalled(session: Session) -> dict[bytes, Recalled]:
 async def recall_all(
     session: Session, lots: Sequence[bytes], reach: contract.Reach, notice: bytes | None = None
 ) -> None:
-    """Recall lots that bear one number, together. What is recalled already is no obstacle to the others."""
+    """Recall the lots that share a lot number together, skipping any that are already recalled."""
     known = await session.states(contract.LOTS, lots)
     left = [lot for lot, one in zip(lots, known, strict=True) if one is None or one.recalled is None]
     recalls = [
@@ -52,22 +52,22 @@ async def recall_all(
 
 
 def affected(notes: Iterable[Note], found: Mapping[bytes, Recalled]) -> list[tuple[Note, Recalled]]:
-    """The notes of packs that are recalled, or made of something that is."""
+    """Return the receipts whose lot or ingredient lot is recalled, each with its recall."""
     return [(note, found[lot]) for note in notes for lot in note.lots if lot in found]
 
 
 class Holder(NamedTuple):
-    """What an institution has, or had, of a lot; and what it said, if it did."""
+    """An institution's held and sold packs of a lot, and its response to the recall, if any."""
 
     who: bytes
     here: int
-    """On its shelf, or sent and not received yet."""
+    """The packs that it has in stock, or has shipped and that are not yet received."""
     sold: int
     answered: Answered | None
 
 
 class Standing(NamedTuple):
-    """How far the recall of a lot has come."""
+    """The progress of a lot's recall."""
 
     lot: bytes
     known: contract.Lot
@@ -75,13 +75,16 @@ class Standing(NamedTuple):
 
     @property
     def silent(self) -> list[Holder]:
-        """Those that have not answered; who recalled it need not."""
+        """The holders that have not responded, apart from the institution that issued the recall."""
         by = None if self.known.recalled is None else self.known.recalled.by
         return [one for one in self.holders if one.answered is None and one.who != by]
 
 
 async def standing(session: Session, lot: bytes) -> Standing:
-    """Who has packs of a lot, who sold some, and who has answered its recall. Raises Refused `supply.unknown`."""
+    """Return who holds or sold packs of a lot, and who has responded to its recall.
+
+    Raises Refused `supply.unknown`.
+    """
     known = await session.state(contract.LOTS, lot)
     if known is None:
         raise contract.UNKNOWN(lot.hex())
@@ -105,7 +108,7 @@ async def standing(session: Session, lot: bytes) -> Standing:
 
 
 async def _counted(session: Session, lot: bytes, known: contract.Lot) -> Counter[Party]:
-    """How many packs each party has."""
+    """Return the number of a lot's packs that each party holds."""
     if known.told == "packs":
         numbers = range(known.cleared // CHUNK_PACKS, -(-known.made // CHUNK_PACKS))
         state = await _read(session, [CHUNKS.key(lot, number.to_bytes(4, "big")) for number in numbers])
@@ -126,10 +129,10 @@ async def _answers(session: Session, lot: bytes) -> dict[bytes, Answered]:
 
 
 async def _read(session: Session, names: Sequence[bytes]) -> CertifiedState:
-    """State in which these entries are there already: asked for one by one they would take long."""
+    """Return certified state with these entries prefetched, because fetching them one by one would be slow."""
     return CertifiedState(session.rpc, dict(zip(names, await session.rpc.states(names), strict=True)))
 
 
 def _undated(party: Party) -> Party:
-    """One who sold on several days is one."""
+    """Drop the day of sale, so that a seller counts as one party."""
     return Party(party.who, party.state)

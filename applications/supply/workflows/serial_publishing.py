@@ -1,4 +1,4 @@
-"""A maker's list, kept up to date: packs come onto it before they leave for the first time (`pages.py`)."""
+"""Publish a manufacturer's serial number list (`serial_lookup.py`). Packs are added before they are first shipped."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from consilium.applications.supply.workflows.event_rules import Facts
 from consilium.client import Session, letter_digest, private_data
 
 _Number: TypeAlias = tuple[str, int]
-"""A product's GTIN, and which page of its list."""
+"""A product's GTIN and a page number in its list."""
 
 
 class _Page(NamedTuple):
-    """A page that gets more entries, and until when it is needed."""
+    """A page's entries and the time until which it is needed."""
 
     gtin: str
     number: int
@@ -30,7 +30,7 @@ class _Page(NamedTuple):
 async def described(
     session: Session, book: Book, facts: Facts
 ) -> tuple[list[contract.Describe], list[Letter]]:
-    """What the ledger and the nodes are told of packs that leave their maker now."""
+    """Return the operations and private data that add the packs now being shipped to the manufacturer's list."""
     shipments = list(facts.shipments)
     taken: set[_Number] = set()
     while True:
@@ -45,7 +45,7 @@ async def described(
 
 
 async def _of_others(session: Session, changed: Sequence[_Page]) -> set[_Number]:
-    """Pages whose names somebody else took: they follow from the code on a pack."""
+    """Return the pages whose ids another institution has taken, as anyone can derive them from a pack's code."""
     names = [serial_lookup.name_of(session.identity, one.gtin, one.number) for one in changed]
     standing = await session.states(contract.LIST_PAGES, names) if names else []
     return {
@@ -56,9 +56,9 @@ async def _of_others(session: Session, changed: Sequence[_Page]) -> set[_Number]
 
 
 async def describe_again(session: Session, book: Book, gtin: str) -> int:
-    """Leave all pages of a product's list once more, where nodes lost them. Returns how many there are.
+    """Republish all pages of a product's list after the nodes have lost them, and return their number.
 
-    Raises Refused `supply.unknown` where no pack of it is on a list.
+    Raises Refused `supply.unknown` if none of its packs is listed.
     """
     asked = "SELECT DISTINCT number FROM pages WHERE gtin = ? ORDER BY number"
     found = await book.ask(
@@ -74,7 +74,7 @@ async def describe_again(session: Session, book: Book, gtin: str) -> int:
 
 
 def _told(session: Session, page: _Page) -> tuple[contract.Describe, Letter]:
-    """What the ledger and the nodes are told of a page."""
+    """Build the ledger operation and the private data for a page."""
     name = serial_lookup.name_of(session.identity, page.gtin, page.number)
     key = serial_lookup.key_of(session.identity, page.gtin, page.number).public
     text = serial_lookup.page(page.gtin, page.entries)
@@ -87,8 +87,10 @@ def _changed(
     taken: Collection[_Number],
     others: Iterable[_Number],
 ) -> list[_Page]:
-    """Pages with the packs of these shipments that stand on none, and `others`. Of a lot that travels by count any pack
-    may be among them. Those that are taken are passed over."""
+    """Add these shipments' unlisted packs to pages that are not `taken`. Return the changed pages and `others`.
+
+    If a lot is tracked by quantity, any of its packs could be in a shipment, so all are listed.
+    """
     asked = """SELECT packs.gtin, packs.lot, place FROM packs JOIN lots ON lots.id = packs.lot
         WHERE shipment = ? AND state = 'sent' AND origin = 'made' AND NOT EXISTS (SELECT 1 FROM pages
         WHERE pages.lot = packs.lot AND place BETWEEN pages.first AND pages.first + pages.count - 1)"""
@@ -105,7 +107,7 @@ def _changed(
 
 
 def _counted(file: sqlite3.Connection, shipment: bytes) -> dict[tuple[str, bytes], list[int]]:
-    """The packs on no page of lots that travel by count, and of which some leave."""
+    """Return the unlisted packs of the `sales` lots from which this shipment takes a quantity."""
     found = {}
     asked = """SELECT gtin, id, made FROM lots WHERE told = 'sales' AND origin = 'made'
         AND id IN (SELECT lot FROM amounts WHERE shipment = ?)"""
@@ -121,7 +123,10 @@ def _counted(file: sqlite3.Connection, shipment: bytes) -> dict[tuple[str, bytes
 def _enter(
     file: sqlite3.Connection, gtin: str, lot: bytes, span: Span, taken: Collection[_Number]
 ) -> Iterable[int]:
-    """Put packs onto the last page, and onto further ones where it is full."""
+    """Add a range of packs to the last page, and to new pages if it is full.
+
+    Yield the numbers of the changed pages.
+    """
     first, left = span.first, span.count
     asked = "SELECT number, SUM(count) FROM pages WHERE gtin = ? GROUP BY number ORDER BY number DESC LIMIT 1"
     number, full = file.execute(asked, (gtin,)).fetchone() or (0, 0)

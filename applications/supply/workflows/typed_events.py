@@ -1,4 +1,4 @@
-"""What people type or scan at a counter, as the events that other systems write."""
+"""Turn typed or scanned codes into the same events that EPCIS documents produce."""
 
 from __future__ import annotations
 
@@ -17,36 +17,40 @@ from consilium.client import Session
 from consilium.ledger.api import Refused
 
 OWN_USE: Final = "04"
-"""With these digits begin numbers that a firm gives out for itself: nobody outside of its book sees them."""
+"""The GS1 prefix for internal numbers. These GLNs never leave the local database."""
 
 _E = TypeVar("_E", bound=Event)
 
 
 class Named(NamedTuple):
-    """Packs and cases by their codes, and so many packs of lots or products that are not told apart."""
+    """The goods that a user identified: individual packs and cases, and quantities of lots or products."""
 
     items: tuple[gs1_keys.Key, ...]
     amounts: tuple[Amount, ...]
     last_day: date | None = None
     lot: str = ""
-    """The last day and lot number that stand in the codes, where all say the same."""
+    """The lot number in the codes if they all agree. The same applies to `last_day`."""
     first_over: date | None = None
-    """The earliest last day in the codes."""
+    """The earliest expiry date in the codes."""
 
     def __bool__(self) -> bool:
         return bool(self.items or self.amounts)
 
 
 def named(texts: Sequence[str], count: int | None = None) -> Named:
-    """What codes name, each once. `count` is of each lot or product. Raises Refused `cli.bad_value`, `supply.*`."""
+    """Parse codes into distinct goods. `count` applies to each lot or product.
+
+    Raises Refused `cli.bad_value`, `supply.*`.
+    """
     scans = [codes.scanned(one) for one in texts]
     items = [one.key for one in scans if not isinstance(one.key, gs1_keys.Lot | gs1_keys.Product)]
     kinds = [one.key for one in scans if isinstance(one.key, gs1_keys.Lot | gs1_keys.Product)]
     if kinds and count is None:
-        raise Refused("cli.bad_value", f"{kinds[0]} is no single pack: give --count, or scan each pack")
+        raise Refused("cli.bad_value", f"{kinds[0]} is not a single pack: give --count, or scan each pack")
     if count is not None and not kinds:
         raise Refused(
-            "cli.bad_value", "--count is for packs without serial numbers; these are named one by one"
+            "cli.bad_value",
+            "--count is for packs without serial numbers, but these codes identify individual items",
         )
     days = {one.expiry for one in scans}
     lots = {one.lot for one in scans}
@@ -60,7 +64,7 @@ def named(texts: Sequence[str], count: int | None = None) -> Named:
 
 
 async def as_listed(session: Session, book: Book, items: Iterable[gs1_keys.Key]) -> tuple[gs1_keys.Key, ...]:
-    """The same, in capitals where small letters name no pack and capitals do, as `verify` reads them."""
+    """Convert a serial number to upper case if only that form matches a known pack, as `verify` does."""
     found = []
     for item in items:
         capitals = gs1_keys.in_capitals(item)
@@ -74,7 +78,7 @@ async def as_listed(session: Session, book: Book, items: Iterable[gs1_keys.Key])
 
 
 def told(kind: Callable[..., _E], goods: Named, time_ms: int, **more: Any) -> Reported:
-    """An event that happens now."""
+    """Build an event of the given kind for these goods, with a new random id."""
     name = uuid.uuid4().urn
     event = kind(
         number=0, id=name, hash=name, time_ms=time_ms, items=goods.items, amounts=goods.amounts, **more
@@ -83,7 +87,7 @@ def told(kind: Callable[..., _E], goods: Named, time_ms: int, **more: Any) -> Re
 
 
 async def gln_of(book: Book, who: bytes) -> str:
-    """A number that the book has for an institution; one that only it knows, where nobody said another."""
+    """Return an institution's GLN from the database, assigning an internal one if it has none."""
     asked = "SELECT gln FROM partners WHERE who = ? AND gln != '' ORDER BY gln LIMIT 1"
     found = await book.ask(lambda file: file.execute(asked, (who,)).fetchone())
     if found is not None:

@@ -1,8 +1,7 @@
-"""Whether a pack may be handed out, for somebody at a counter: one sentence, with what is known behind it.
+"""Verify whether a pack can be dispensed, and return the verdict with its supporting details.
 
-The institution's own book knows a pack that came with a list. Any other is looked up in its maker's list, which nodes
-keep. The ledger's own rules say then whether whoever has it could sell it now: nothing is sold, and nobody hears of the
-question.
+A pack that arrived with a packing list is in the local database. Any other is looked up in its manufacturer's list
+on the nodes. A local dry run of a sale then applies the ledger's rules, so nothing is sold or submitted.
 """
 
 from __future__ import annotations
@@ -28,12 +27,15 @@ Source = Literal["book", "maker"]
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 _OF_ONLOOKERS: Final = (contract.NOT_AN_INSTITUTION.code, packs.MORE_THAN_THERE.code)
-"""Whoever looks may have none of a lot whose packs nobody holds one by one."""
+"""Errors that only mean that the verifier holds none of a lot that is tracked by quantity."""
 
 
 class Verdict(NamedTuple):
-    """`against` is the reason not to hand it out; None where there is none. `source` says who knew the pack, `lot` and
-    `place` which it is on the ledger: None where packs are not told apart. `party` has it, or had it last."""
+    """The result of verifying a pack. `against` is the reason not to dispense it, or None.
+
+    `source` says where the pack was found. `lot` and `place` identify it on the ledger, and `place` is None without
+    a serial number. `party` is its current or last holder.
+    """
 
     key: gs1_keys.Key
     against: Refused | None
@@ -41,15 +43,15 @@ class Verdict(NamedTuple):
     lot: bytes = b""
     place: int | None = None
     number: str = ""
-    """The lot number, as it is printed."""
+    """The printed lot number."""
     known: contract.Lot | None = None
     party: Party | None = None
     sender: bytes | None = None
-    """Who sent it here."""
+    """The institution that shipped it here."""
 
     @property
     def last_day(self) -> date | None:
-        """The last one on which it may be handed out."""
+        """The last day on which the pack may be dispensed."""
         if self.known is None:
             return None
         return datetime.fromtimestamp(self.known.until_ms / 1000 - 1, UTC).date()
@@ -58,9 +60,9 @@ class Verdict(NamedTuple):
 async def verify(
     session: Session, book: Book | None, scan: Scan, others: Sequence[RpcClient] = ()
 ) -> Verdict:
-    """What is so with a pack. `others` are nodes that are asked for the maker's list too.
+    """Verify a scanned pack. `others` are further nodes to fetch the manufacturer's list from.
 
-    Raises Refused `rpc.*`, `letters.*` where nobody answers.
+    Raises Refused `rpc.*` or `letters.*` if no node responds.
     """
     found = Verdict(scan.key, None)
     try:
@@ -88,8 +90,11 @@ async def verify(
 async def _found(
     session: Session, book: Book | None, pack: gs1_keys.Pack, others: Sequence[RpcClient]
 ) -> Verdict:
-    """Who knows the pack. Raises Refused `supply.not_listed`, `supply.not_made_here`."""
-    for key in (pack, gs1_keys.in_capitals(pack)):  # who typed small letters may have meant capitals
+    """Find a pack in the database or its manufacturer's list.
+
+    Raises Refused `supply.not_listed`, `supply.not_made_here`.
+    """
+    for key in (pack, gs1_keys.in_capitals(pack)):  # a user who typed lower case may have meant upper case
         if isinstance(key, gs1_keys.Pack):
             found = await _in_book(book, key) or await _in_list(session, key, others)
             if found is not None:
@@ -100,7 +105,7 @@ async def _found(
 
 
 async def _counted(book: Book | None, key: gs1_keys.Key) -> Verdict:
-    """The lot here whose packs have no serial numbers. Raises Refused `supply.no_serial` where there is none."""
+    """Find a local lot whose packs have no serial numbers. Raises Refused `supply.no_serial` if there is none."""
     known = [] if book is None or not isinstance(key, gs1_keys.Lot) else await book.lots(key.gtin, key.lot)
     for lot in reversed(known):
         if lot.told == "never":
@@ -125,7 +130,7 @@ async def _in_list(session: Session, key: gs1_keys.Pack, others: Sequence[RpcCli
 
 
 async def _read(session: Session, lot: bytes, place: int | None) -> CertifiedState:
-    """State with what the rules are sure to ask for: one question, where each by itself would take long."""
+    """Prefetch the state that the dry run needs in one request, because separate requests would be slow."""
     names = [contract.LOTS.key(lot), identity.IDENTITIES.key(session.identity)]
     if place is not None:
         names.append(packs.CHUNKS.key(lot, (place // packs.CHUNK_PACKS).to_bytes(4, "big")))
@@ -133,7 +138,7 @@ async def _read(session: Session, lot: bytes, place: int | None) -> CertifiedSta
 
 
 async def _require_sellable(session: Session, state: CertifiedState, found: Verdict, time_ms: int) -> None:
-    """That the ledger would let whoever has the pack sell it, and that this is who asks."""
+    """Check that the ledger would let the pack's holder sell it, and that the caller is that holder."""
     lot, party = found.known, found.party
     if lot is not None and found.place is None:
         sale = registry.operation("supply.sell", contract.Sell([Goods(found.lot, 1, [])]))
@@ -157,11 +162,16 @@ async def _require_sellable(session: Session, state: CertifiedState, found: Verd
 
 
 def _require_as_printed(found: Verdict, scan: Scan, time_ms: int) -> None:
-    """That its code promises no more than its maker: nobody gave old packs a new date. Makers may have said no day."""
+    """Check the scanned expiry and lot number against the manufacturer's record, to detect relabelled packs.
+
+    The recorded expiry may be a placeholder, so an earlier scanned date is accepted.
+    """
     if scan.expiry is not None and found.last_day is not None:
         if scan.expiry > found.last_day + timedelta(days=1):
-            raise NOT_AS_PRINTED(f"its code says {scan.expiry}, its maker {found.last_day}")
+            raise NOT_AS_PRINTED(
+                f"its code says {scan.expiry}, but its manufacturer recorded {found.last_day}"
+            )
         if scan.expiry < datetime.fromtimestamp(time_ms / 1000, UTC).date():
             raise contract.EXPIRED(f"its code says {scan.expiry}")
     if scan.lot and found.number and scan.lot != found.number:
-        raise NOT_AS_PRINTED(f"its code says lot {scan.lot}, its maker {found.number}")
+        raise NOT_AS_PRINTED(f"its code says lot {scan.lot}, but its manufacturer recorded {found.number}")
