@@ -81,12 +81,12 @@ async def test_a_period_begins_with_what_was_there(
 @pytest.mark.parametrize(
     ("tamper", "says"),
     [
-        (lambda events: events[1:], "does not know its first entries"),
-        (lambda events: events[:1] + events[2:], "between entries 0 and 2 some are missing"),
-        (lambda events: events[:-1], "after entry 2 the ledger has another balance"),
+        (lambda events: events[1:], "does not have the account's first entries"),
+        (lambda events: events[:1] + events[2:], "entries are missing between 0 and 2"),
+        (lambda events: events[:-1], "the balance after entry 2 differs from the ledger"),
         (
             lambda events: [events[0], inflated(events[1]), *events[2:]],
-            "entry 2 does not begin with what entry 1 left",
+            "entry 2 does not start from the balance after entry 1",
         ),
     ],
 )
@@ -284,7 +284,9 @@ async def test_a_fee_waits_for_the_clinic_alone_until_that_gives_it_up() -> None
         done = await carried.hand_in(clinic, signed)
         await clinic.rpc.wait(done.id, certified=True)
         assert await there() == 15_00
-        with pytest.raises(Refused, match="1500 minor units are left, and 2500 minor units wait for others"):
+        with pytest.raises(
+            Refused, match="1500 minor units are left, and 2500 minor units are pledged to others"
+        ):
             await client.take(clinic, paper, 15_01)
         with pytest.raises(Refused, match=r"accounts\.unseen"):
             await hooks.collect(clinic, visit)

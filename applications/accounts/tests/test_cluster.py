@@ -52,4 +52,4 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     assert (told["show"]["amount"], told["show"]["waits"][0]["amount"]) == ("15.00", "25.00")
     assert len(told["bind"]["places"]) == 2
     story = shown.file.getvalue()  # type: ignore[attr-defined]
-    assert (story.count("No."), story.count("takes it")) == (2, 1)
+    assert (story.count("No."), story.count("redeems it")) == (2, 1)

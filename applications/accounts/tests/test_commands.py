@@ -242,7 +242,7 @@ def test_a_printed_page_is_taken_where_it_has_one_voucher() -> None:
     assert here.run(app, "take", "one.html", *BY_SOUTH)["hold"] == made["hold"]
     here.run(app, *giving, "two.html", "--count", "2")
     refused = here.run(app, "take", "two.html", *BY_SOUTH, status=1)
-    assert "2 vouchers stand in it" in refused["error"]["detail"]
+    assert "it contains 2 vouchers" in refused["error"]["detail"]
 
 
 def test_a_voucher_that_was_taken_says_where_it_went() -> None:
@@ -382,7 +382,7 @@ def test_a_voucher_says_what_of_it_waits_for_whom_and_until_when() -> None:
         (held,) = here.run(app, "holds", whose)
         assert held["waits"] == [waits]
     refused = here.run(app, "take", PAPER.code, "--amount", "16", status=1)
-    assert "15.00 USD are left, and 25.00 USD wait for others" in refused["error"]["detail"]
+    assert "15.00 USD are left, and 25.00 USD are pledged to others" in refused["error"]["detail"]
 
 
 def test_who_is_waited_for_collects_or_waives() -> None:

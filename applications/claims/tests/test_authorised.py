@@ -53,7 +53,7 @@ async def test_many_lines_use_one_authorisation(there: Town) -> None:
 async def test_more_services_than_can_be_granted_are_not_asked_for(there: Town) -> None:
     await insured(there)
     scans = [scan(number, servicedDate=None) for number in range(1, SERVICES_MAX + 2)]
-    with pytest.raises(Refused, match="17; an authorisation is about 16"):
+    with pytest.raises(Refused, match="17; an authorisation covers at most 16"):
         await there.send(billed("asked", *scans, use="preauthorization"))
     await there.send(billed("asked", *scans[1:], use="preauthorization"))
 

@@ -250,7 +250,7 @@ def test_a_payment_s_document_is_paid_once() -> None:
     refused = Institution(PLAN, granted).refuses(
         "claims.sums_differ", PAYER, "pay", write("wrong.json", wrong)
     )
-    assert "90.00 USD, and 100.00 USD were granted" in refused
+    assert "90.00 USD, but 100.00 USD was granted" in refused
 
 
 # --- providers ------------------------------------------------------------------------------------------------------

@@ -227,7 +227,7 @@ def test_what_no_line_says_is_the_rest_of_the_total_where_that_leaves_no_choice(
     assert [one.net for one in free.lines] == [0, 0, 5_000]
     less = bill(claim(item(1, **silent), item(2, 50), total=money(40)))
     assert [one.net for one in less.lines] == [0, 5_000], "it contradicts itself, and is read"
-    missing = "Claim.item[0].net: missing: nothing says what is asked for it"
+    missing = "Claim.item[0].net: missing: the line's charge cannot be derived"
     assert missing in refused(claim(item(1, **silent), item(2, 50)))
     assert missing in refused(claim(item(1, **silent), item(2, **silent), total=money(170)))
     assert "Claim.item[0].net.value: missing" in refused(claim(item(net={"currency": "USD"})))
@@ -300,14 +300,14 @@ def test_a_claim_that_is_only_related_to_another_leaves_it_alone() -> None:
     related = [{"claim": {"reference": "Claim/old"}, "relationship": one} for one in relations]
     assert bill(claim(related=related)).related is None
     both = [{"claim": {"reference": f"Claim/{one}"}, "relationship": coded("replaces")} for one in "ab"]
-    assert "Claim.related: it takes the place of 2 claims" in refused(claim(related=both))
+    assert "Claim.related: the claim corrects 2 claims" in refused(claim(related=both))
 
 
 def test_a_line_that_an_update_takes_out_is_not_asked_for() -> None:
     out = [{"url": f"{PAS}/modifierextension-infoCancelled", "valueBoolean": True}]
     assert [one.number for one in bill(claim(item(1, modifierExtension=out), item(2))).lines] == [2]
     told = refused(claim(item(modifierExtension=[{"url": "https://b.example/not"}])))
-    assert "Claim.item[0].modifierExtension[0]: it changes what the line means" in told
+    assert "Claim.item[0].modifierExtension[0]: this modifier extension changes the line's meaning" in told
 
 
 # --- bad input ------------------------------------------------------------------------------------------------------
@@ -318,12 +318,12 @@ def test_a_line_that_an_update_takes_out_is_not_asked_for() -> None:
     [
         (claim(item(net=money("120.505"))), "money.too_precise: Claim.item[0].net: '120.505'"),
         (claim(item(net=money("1,234"))), "money.bad_sum: Claim.item[0].net: '1,234' may be"),
-        (claim(item(net=money(-5))), "money.bad_sum: Claim.item[0].net: -5 is less than nothing"),
+        (claim(item(net=money(-5))), "money.bad_sum: Claim.item[0].net: -5 is negative"),
         (claim(item(net=money(10**18))), "money.too_large: Claim.item[0].net"),
         (claim(item(net=money("much"))), "money.bad_sum: Claim.item[0].net: 'much'"),
         (claim(item(net=money(True))), "money.bad_sum: Claim.item[0].net"),
         (claim(item(net=money(5, "dollars"))), "money.bad_currency"),
-        (claim(item(net=money(5, None), unitPrice=None)), "money.bad_currency: Claim.item[0].net: no sum"),
+        (claim(item(net=money(5, None), unitPrice=None)), "money.bad_currency: Claim.item[0].net: no amount"),
         (claim(item(), item(net=money(5, "EUR"))), "claims.other_currency: Claim.item[1].net: EUR"),
         (
             claim(*[item(net=money(9 * 10**16), unitPrice=None)] * 2),
@@ -338,9 +338,9 @@ def test_a_line_that_an_update_takes_out_is_not_asked_for() -> None:
         (claim(item(quantity={"value": "many"})), "Claim.item[0].quantity.value: 'many' is no amount"),
         (claim(item(productOrService="VISIT")), "Claim.item[0].productOrService: no object"),
         (claim(use="gift"), "Claim.use: 'gift' is none of"),
-        (claim(status="draft"), "Claim.status: a draft"),
+        (claim(status="draft"), "Claim.status: the resource is a draft"),
         (claim(status="lost"), "Claim.status: 'lost' is none of"),
-        (claim(modifierExtension=[{"url": "x"}]), "Claim.modifierExtension: it changes"),
+        (claim(modifierExtension=[{"url": "x"}]), "Claim.modifierExtension: this modifier extension changes"),
         (claim(*[item()] * (LINES_MAX + 1)), "claims.too_many_lines: Claim.item has 101; the limit is 100"),
         (claim(item(detail=[{"net": money(0)}] * 101)), "claims.too_many_lines: Claim.item[0] has 101"),
         (
@@ -359,7 +359,10 @@ def test_what_many_claims_refer_to_does_not_fill_the_memory(monkeypatch: pytest.
     clinic = {"resourceType": "Organization", "id": "o", "name": "x" * 10_000}
     claims = [claim(id=str(number), provider={"reference": "Organization/o"}) for number in range(20)]
     assert len(fhir.read_bills(raw(bundle(*claims[:5], clinic)))) == 5
-    assert "claims.too_long: 100000 bytes are the limit for all claims" in refused(bundle(*claims, clinic))
+    assert (
+        "claims.too_long: the claims in one file, each with its referenced resources, may total at most 100000 bytes"
+        in refused(bundle(*claims, clinic))
+    )
 
 
 def test_sums_are_exact_however_they_are_written() -> None:
@@ -585,7 +588,7 @@ def test_an_authorisation_in_the_form_of_da_vinci() -> None:
     assert reply(answer(waits)).number == "PEND1"
     denied = reply(answer(reviewed(1, "A3", reason="0V")))
     assert denied.lines[0].reasons == ("x12|0V",)
-    assert "is none of A1, A2, A3" in refused(answer(reviewed(1, "Z9")), fhir.read_replies)
+    assert "is not one of A1, A2, A3" in refused(answer(reviewed(1, "Z9")), fhir.read_replies)
 
 
 def test_an_authorisation_in_plain_fhir() -> None:

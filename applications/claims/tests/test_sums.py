@@ -62,12 +62,12 @@ def test_a_claim_adds_up_at_every_level() -> None:
     require_bill(bill(item(detail=details), item(2, 50), total=money(170)))
     require_bill(bill(item(), item(2, 50)))
     told = refused(require_bill, bill(item(), item(2, 50), total=money(180)))
-    assert told == "claims.sums_differ: the total: 180.00 USD, and the parts add up to 170.00 USD"
-    assert "line 1: 120.00 USD, and the parts add up to 125.00" in refused(
+    assert told == "claims.sums_differ: the total: 180.00 USD, but the parts add up to 170.00 USD"
+    assert "line 1: 120.00 USD, but the parts add up to 125.00" in refused(
         require_bill, bill(item(detail=details[:2]))
     )
     inner = [{"sequence": 3, "net": money(120), "subDetail": [{"net": money(70)}, {"net": money(5)}]}]
-    assert "line 1, detail 3: 120.00 USD, and the parts add up to 75.00" in refused(
+    assert "line 1, detail 3: 120.00 USD, but the parts add up to 75.00" in refused(
         require_bill, bill(item(detail=inner))
     )
 
@@ -93,7 +93,7 @@ def test_a_claim_asks_for_something() -> None:
     assert "claims.nothing_asked: it has no line" in refused(require_bill, bill(item=None, total=money(5)))
     silent = bill(item(net=None, unitPrice=None), use="preauthorization")
     require_bill(silent)
-    assert "claims.nothing_asked: it has no sum" in refused(require_bill, replace(silent, use="claim"))
+    assert "claims.nothing_asked: it has no amounts" in refused(require_bill, replace(silent, use="claim"))
     require_bill(bill(item(value=0)))
 
 
@@ -105,12 +105,12 @@ def test_an_answer_adds_up_at_every_level() -> None:
     both = (answered(eligible=120, benefit=96), answered(2, eligible=50, benefit=40))
     require_reply(billed, reply(*both, total=adjudication(submitted=170, eligible=170, benefit=136)))
     told = refused(require_reply, billed, reply(*both, total=adjudication(benefit=140)))
-    assert told == "claims.sums_differ: in all, paid: 140.00 USD, and the parts add up to 136.00 USD"
+    assert told == "claims.sums_differ: in all, paid: 140.00 USD, but the parts add up to 136.00 USD"
     assert "in all, accepted: 160.00" in refused(
         require_reply, billed, reply(*both, total=adjudication(eligible=160))
     )
     details = [{"detailSequence": 1, "adjudication": adjudication(benefit=90)}]
-    assert "line 1, paid: 96.00 USD, and the parts add up to 90.00" in refused(
+    assert "line 1, paid: 96.00 USD, but the parts add up to 90.00" in refused(
         require_reply, None, reply(answered(benefit=96) | {"detail": details})
     )
 
@@ -137,7 +137,7 @@ def test_what_is_transferred_is_what_is_granted_less_what_is_taken_off() -> None
     require_reply(bill(), reply(payment={"amount": money(96)}))
     require_reply(bill(), reply(payment={"amount": money(80), "adjustment": money(16)}))
     told = refused(require_reply, bill(), reply(payment={"amount": money(80), "adjustment": money(6)}))
-    assert told == "claims.sums_differ: 96.00 USD less 6.00 USD are granted, and 80.00 USD paid"
+    assert told == "claims.sums_differ: 96.00 USD less 6.00 USD is approved, but 80.00 USD is paid"
     assert payable(reply(payment={"amount": money(80), "adjustment": money(16)})) == 8_000
     assert payable(reply()) == 9_600
 
@@ -146,18 +146,18 @@ def test_nobody_grants_more_than_was_billed_or_than_its_own_price() -> None:
     billed = bill(item(), item(2, 50))
     more = (answered(eligible=130, benefit=130), answered(2, eligible=40, benefit=40))
     assert refused(require_reply, billed, reply(*more)) == (
-        "claims.more_than_billed: line 1: 130.00 USD are granted, and 120.00 USD were billed"
+        "claims.more_than_billed: line 1: 130.00 USD is approved, but 120.00 USD was billed"
     )
     assert "claims.more_than_billed: line 3" in refused(require_reply, billed, reply(answered(3, benefit=5)))
     only = reply(item=None, total=adjudication(benefit=171))
     assert "claims.more_than_billed: in all" in refused(require_reply, billed, only)
     assert refused(require_reply, billed, reply(answered(eligible=90, benefit=96))) == (
-        "claims.more_than_allowed: line 1: 96.00 USD are granted of a price of 90.00 USD"
+        "claims.more_than_allowed: line 1: 96.00 USD is approved, but the allowed amount is 90.00 USD"
     )
 
 
 def test_an_answer_is_about_its_claim() -> None:
-    assert "the answer says that 100.00 USD were billed, and the claim 120.00" in refused(
+    assert "the response says that 100.00 USD was billed, but the claim says 120.00" in refused(
         require_reply, bill(), reply(total=adjudication(submitted=100))
     )
     euros = bill(item(unitPrice=None, net=money(120, "EUR")))
@@ -187,7 +187,7 @@ def test_payers_together_pay_the_price_that_the_first_one_accepted() -> None:
     billed, first = bill(), reply(answered(eligible=100, benefit=80))
     require_reply(billed, reply(answered(eligible=100, benefit=20)), [first])
     assert refused(require_reply, billed, reply(answered(eligible=100, benefit=30)), [first]) == (
-        "claims.more_than_allowed: all payers together 110.00 USD, and the first one's price is 100.00 USD"
+        "claims.more_than_allowed: all payers together pay 110.00 USD, but the first payer allowed 100.00 USD"
     )
     third = reply(answered(benefit=1))
     second = reply(answered(benefit=20))
@@ -211,7 +211,7 @@ def test_what_the_first_payer_denied_is_for_the_next_one_to_judge() -> None:
 def test_a_payment_is_the_sum_of_its_parts() -> None:
     require_remittance(remittance(120, -160, total=-40))
     assert refused(require_remittance, remittance(96, total=69)) == (
-        "claims.sums_differ: the payment: 69.00 USD, and the parts add up to 96.00 USD"
+        "claims.sums_differ: the payment: 69.00 USD, but the parts add up to 96.00 USD"
     )
     notice = {
         "resourceType": "PaymentNotice",
@@ -220,7 +220,7 @@ def test_a_payment_is_the_sum_of_its_parts() -> None:
         "amount": money(125),
     }
     (noticed,) = fhir.read_remittances(raw([transfer(96, total=96), notice]))
-    assert "a notice of the payment says 125.00 USD, and it is 96.00 USD" in refused(
+    assert "a notice of the payment says 125.00 USD, but the payment is 96.00 USD" in refused(
         require_remittance, noticed
     )
 
@@ -230,7 +230,7 @@ def test_each_part_is_what_is_owed_where_somebody_knows_that() -> None:
         return {"Claim|claim": 9_600}.get(claim[0])
 
     require_remittance(remittance(96, total=96), owed)
-    assert "Claim|claim: 90.00 USD, and 96.00 USD are owed" in refused(
+    assert "Claim|claim: 90.00 USD, but 96.00 USD is owed" in refused(
         require_remittance, remittance(90, total=90), owed
     )
     others = [{"request": {"reference": "Claim/other"}, "amount": money(5)}, {"amount": money(-1)}]

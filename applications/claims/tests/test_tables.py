@@ -52,5 +52,5 @@ def test_text_of_others_changes_nothing_around_it(answer: Answer) -> None:
 def test_an_answer_that_contradicts_itself_is_shown_as_that() -> None:
     said = Reply(document=b"", names=(), claim=(), outcome="granted", currency="USD", lines=(), paid=900_00)
     answer = tables.shown(seen("granted", said), SENT_MS, None, None)
-    assert "900.00 USD are granted" in answer.value["fault"]
-    assert "contradicts" in shown(answer)
+    assert "900.00 USD is approved" in answer.value["fault"]
+    assert "is inconsistent" in shown(answer)

@@ -79,17 +79,17 @@ def test_an_answer_says_who_pays_what_and_why_not_more() -> None:
     reply = decide(PLAN, cover(), asked)
     assert told(asked, state("granted"), reply) == [
         "Visit on 2 March 2026: 150.00 USD. North pays 100.00 USD. The plan has a price for this service, and Hill "
-        "Clinic billed more. A fixed part of the price is always left to pay. You pay 20.00 USD.",
+        "Clinic billed more. The patient always pays a fixed part of the price. You pay 20.00 USD.",
         "COSMO on 2 March 2026: 100.00 USD. North does not pay for this. The plan does not cover this service. You pay "
         "100.00 USD. If the claim has the wrong code for the service, Hill Clinic can correct it and send the claim "
         "again.",
-        "North will pay Hill Clinic 100.00 USD. You pay Hill Clinic 120.00 USD in all, less what you or another "
-        "insurer have paid already.",
+        "North will pay Hill Clinic 100.00 USD. You pay Hill Clinic 120.00 USD in total, less anything that you or "
+        "another insurer have already paid.",
         "If you think that North is wrong, ask Hill Clinic to appeal. It can do so until 6 April 2027.",
     ]
     assert told(asked, state("paid"), reply)[2].startswith("North has paid Hill Clinic 100.00 USD.")
     line_of_list = explanations.summary(asked, state("paid"), reply, SENT_MS)
-    assert line_of_list == "Visit, COSMO, 250.00 USD: paid 100.00 USD, 120.00 USD left to the patient"
+    assert line_of_list == "Visit, COSMO, 250.00 USD: paid 100.00 USD, 120.00 USD for the patient to pay"
 
 
 def test_who_pays_nothing_is_told_so() -> None:
@@ -120,12 +120,12 @@ def test_an_urgent_request_names_the_hour_where_the_patient_is() -> None:
     waits = state("pended", use="urgent", answer_by=SENT_MS + 3 * DAY_MS)
     said = told(asked, waits, decide(PLAN, cover(), asked), zone=ZoneInfo("Europe/Berlin"))
     assert said == [
-        "MRI on 2 March 2026: 800.00 USD. North has to look at this first.",
+        "MRI on 2 March 2026: 800.00 USD. North has to review this first.",
         "North has not decided yet. North has to answer by 5 March 2026, 16:00 CET.",
     ]
     granted = replace(decide(PLAN, cover(), asked, reviewed=True), number="AUTH1", last_day=date(2026, 4, 30))
     assert told(asked, state("granted", use="urgent"), granted)[-1] == (
-        "North agrees. The number of the authorisation is AUTH1. The last day for it is 30 April 2026."
+        "North agrees. The authorisation number is AUTH1. The last day for it is 30 April 2026."
     )
     assert (
         explanations.summary(asked, state("granted", use="urgent"), granted, SENT_MS)
@@ -136,11 +136,11 @@ def test_an_urgent_request_names_the_hour_where_the_patient_is() -> None:
 @pytest.mark.parametrize(
     ("now", "said", "short"),
     [
-        ("voided", "Hill Clinic has taken this claim back: nobody has to pay it.", "taken back"),
+        ("voided", "Hill Clinic has cancelled this claim. There is nothing to pay for it.", "voided"),
         (
             "replaced",
             "Hill Clinic has sent another claim in place of this one, which no longer counts.",
-            "another claim took its place",
+            "replaced by another claim",
         ),
         ("failed", "Hill Clinic can correct it and send it again.", "could not be processed"),
     ],

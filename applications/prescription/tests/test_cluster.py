@@ -48,11 +48,14 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
         linden = cluster.institution(1).identity.hex()
         shown = Console(file=StringIO(), width=80)
         await demo.tell(Stage([cluster.session(place) for place in range(4)], Teller(shown)))
-    whole = "60 capsules given"
+    whole = "60 capsules dispensed"
     parts = [f"at {linden}; 20 of {whole}", f"20 of {whole}"]
     assert [one for one in says if one] == [*parts, whole, whole]
     story = shown.file.getvalue()
-    assert [story.count(text) for text in ("Pharmacy: 20 capsules given", "Pharmacy: No. Everything")] == [
+    assert [
+        story.count(text)
+        for text in ("Pharmacy: 20 capsules dispensed", "Pharmacy: No. The prescription has been")
+    ] == [
         1,
         1,
     ]

@@ -81,7 +81,7 @@ def test_a_doctor_prescribes_in_one_line_and_hands_out_a_page() -> None:
     done = node().run(app, "issue", "--doctor", "lee.wallet", *AMOXICILLIN, "--print", "slip.html")
     (one,) = done["slips"]
     assert (one["code"], one["medicine"], one["patient"]) == (SLIP.code, "Amoxicillin 500 mg", "Ada Example")
-    assert (one["total"], one["unit"], one["says"]) == ("20", "capsule", "not fetched")
+    assert (one["total"], one["unit"], one["says"]) == ("20", "capsule", "not collected")
     page = Path("slip.html").read_text()
     assert all(text in page for text in (SLIP.code, "20 capsules", "Amoxicillin 500 mg", "<svg"))
     assert SlipFolder(Path("slips")).find(one["slip"]) == SLIP.view  # the practice cannot claim it
@@ -92,7 +92,7 @@ def test_a_doctor_prescribes_in_one_line_and_hands_out_a_page() -> None:
     [
         ((), "give a file"),
         (("--medicine", "Amoxicillin"), "give a file"),
-        (("rx.json", "--medicine", "Amoxicillin"), "says itself"),
+        (("rx.json", "--medicine", "Amoxicillin"), "already gives"),
     ],
 )
 def test_a_prescription_that_says_too_little_or_too_much(typed: tuple[str, ...], says: str) -> None:
@@ -132,16 +132,16 @@ def test_a_clerk_gives_a_part_and_needs_four_letters_from_then_on() -> None:
         "claimed",
         SLIP.code[:9],
     )
-    assert done["says"].endswith("20 of 60 tablets given")
+    assert done["says"].endswith("20 of 60 tablets dispensed")
     rest = node(issued, filled).run(app, "fill", "--slip", SLIP.code[:4], *LINDEN)
-    assert (rest["given"], rest["state"], rest["says"]) == ("60", "filled", "60 tablets given")
+    assert (rest["given"], rest["state"], rest["says"]) == ("60", "filled", "60 tablets dispensed")
 
 
 def test_who_presses_twice_gives_once_and_may_say_it_again() -> None:
     there, twenty = node(issued, filled), ("fill", "--slip", SLIP.code, "--amount", "20", *LINDEN)
     refused = there.run(app, *twenty, status=1)["error"]
     assert refused["code"] == "prescription.given_meanwhile"
-    assert "20 of 60 tablets given" in refused["detail"]
+    assert "20 of 60 tablets dispensed" in refused["detail"]
     assert there.run(app, *twenty)["given"] == "40"
 
 
@@ -160,7 +160,7 @@ def test_a_refusal_says_who_refused() -> None:
         "prescription.more_than_prescribed",
         "reader",
     )
-    assert "by what the doctor signed" in refused["error"]["detail"]
+    assert "after checking the signed prescription" in refused["error"]["detail"]
     refused = there.run(app, "fill", "--slip", SLIP.code, "--amount", "20 ml", *LINDEN, status=1)
     assert refused["error"]["code"] == "prescription.other_unit"
 
@@ -169,9 +169,9 @@ def test_a_patient_s_own_wallet_signs_nothing_on_the_chain() -> None:
     refused = node(issued).run(
         app, "cancel", "--for-patient", "--slip", SLIP.code, "--wallet", "petra.wallet", status=2
     )
-    assert "whose the slip is" in refused["error"]["detail"]
+    assert "link the slip to the patient" in refused["error"]["detail"]
     done = node(issued).run(app, "cancel", "--for-patient", "--slip", SLIP.code, *HARBOUR)
-    assert done["says"] == "cancelled, never fetched"
+    assert done["says"] == "cancelled, never collected"
 
 
 def test_what_was_not_answered_is_given_once() -> None:
@@ -195,7 +195,7 @@ def test_a_pharmacy_that_let_go_still_knows_what_it_gave() -> None:
     assert (done["state"], done["medicine"], done["says"]) == (
         "issued",
         "Amoxicillin 500 mg",
-        "20 of 60 tablets given",
+        "20 of 60 tablets dispensed",
     )
 
 
@@ -226,7 +226,7 @@ def test_a_practice_sees_what_was_fetched() -> None:
     folder.keep(SLIP)
     lee = wallet_of("lee").identity.hex()
     (one,) = node(issued, filled, released).run(app, "list", "--doctor", lee)["medicines"]
-    assert one["says"] == "20 of 60 tablets given"
+    assert one["says"] == "20 of 60 tablets dispensed"
     assert node(issued).run(app, "list", "--doctor", "00" * 16)["medicines"] == []
 
 
@@ -251,7 +251,7 @@ def test_a_pharmacy_hands_over_by_a_code_that_speaks_for_nobody() -> None:
         await client.transfer(here.linden, slips.Slip(SLIP.secret).view, here.harbour.identity)
 
     done = node(issued, filled, transferred).run(app, "fill", "--slip", moved["code"], *HARBOUR)
-    assert done["says"] == "60 tablets given"
+    assert done["says"] == "60 tablets dispensed"
 
 
 def test_what_was_reported_is_what_is_filled() -> None:
@@ -260,7 +260,7 @@ def test_what_was_reported_is_what_is_filled() -> None:
 
     there = node(issued, filled, reported)
     says = there.run(app, "show", "--slip", SLIP.code)["says"]
-    assert says.endswith("which is giving 15 tablets; 20 of 60 tablets given")
+    assert says.endswith("which is preparing 15 tablets; 20 of 60 tablets dispensed")
     done = there.run(app, "fill", "--slip", SLIP.code, *LINDEN)
     assert (done["given"], done["left"]) == ("35", "25")
 
@@ -269,7 +269,7 @@ def test_what_a_pharmacy_gave_without_a_network_shows() -> None:
     there = node(issued, filled)
     typed_at = ("--amount", "50", "--at", "2023-11-14T08:00+01:00")
     done = there.run(app, "supply", "--slip", SLIP.code, *typed_at, *HARBOUR)
-    assert done["says"] == "70 of 60 tablets given, 10 more than prescribed"
+    assert done["says"] == "70 of 60 tablets dispensed, 10 more than prescribed"
 
 
 def test_other_systems_read_a_slip_as_fhir() -> None:
@@ -304,5 +304,5 @@ def test_nobody_loses_a_slip_of_which_the_doctor_was_not_told(monkeypatch: pytes
     ((called, kept),) = SlipFolder(Path("slips")).each()
     assert kept.unfinished is not None
     found = node().run(app, "show", "--slip", called)
-    assert (found["code"], found["says"]) == (SLIP.code, "not fetched")
+    assert (found["code"], found["says"]) == (SLIP.code, "not collected")
     assert [one.unfinished for _, one in SlipFolder(Path("slips")).each()] == [None]

@@ -211,14 +211,17 @@ def test_intervals_are_whole_days(interval: dict[str, Any], days: int) -> None:
         ),
         (
             request(dispenseRequest=supply(dispenseInterval={"value": 1, "code": "moon"})),
-            "'moon' is no unit of time",
+            "'moon' is not a unit of time",
         ),
         (request(dispenseRequest=supply(initialFill={"quantity": {"value": 1}})), "initialFill"),
         (request(dispenseRequest="twenty"), "MedicationRequest.dispenseRequest: no object"),
         (request(authoredOn="2026-02-30", dispenseRequest={}), "MedicationRequest.authoredOn: '2026-02-30'"),
         (request(authoredOn="30.03.2026"), "write 2026-03-30"),
         (request(authoredOn="0026-03-02"), "the year must be from 1971"),
-        (request(authoredOn=None, dispenseRequest={}), "MedicationRequest.authoredOn: nothing says when"),
+        (
+            request(authoredOn=None, dispenseRequest={}),
+            "MedicationRequest.authoredOn: the date of the prescription is missing",
+        ),
         (request(substitution={"allowedBoolean": "maybe"}), "substitution.allowedBoolean"),
         (request(status="Cancelled"), "status is cancelled"),
         (request(status="done"), "MedicationRequest.status: 'done' is none of"),
@@ -275,13 +278,13 @@ def test_a_part_of_several_has_a_period_of_its_own() -> None:
 @pytest.mark.parametrize(
     ("extension", "told"),
     [
-        (part(0, 4, start="2026-06-02"), "part 0 of 4: there are 2 to 4"),
+        (part(0, 4, start="2026-06-02"), "part 0 of 4: a multiple prescription has 2 to 4"),
         (part(5, 4, start="2026-06-02"), "part 5 of 4"),
         (part(1, 1, start="2026-06-02"), "part 1 of 1"),
         (part(5, 5, start="2026-06-02"), "part 5 of 5"),
-        (part(end="2026-06-02"), "valuePeriod.start: a part needs its first day"),
+        (part(end="2026-06-02"), "valuePeriod.start: a part of a multiple prescription needs a start date"),
         (part(start="2026-03-01"), "2026-03-01 is before 2026-03-02, when it was written"),
-        (part(is_part=False, start="2026-06-02"), "says that it is no part of several"),
+        (part(is_part=False, start="2026-06-02"), "is not marked as a multiple prescription"),
     ],
 )
 def test_a_part_whose_numbers_contradict_each_other_is_refused(extension: dict[str, Any], told: str) -> None:
@@ -316,9 +319,9 @@ def test_dispenses_of_one_prescription_that_gave_something() -> None:
 def test_what_is_being_prepared_is_reported_and_not_given() -> None:
     prepared = raw(dispense(1, status="preparation"))
     assert [one.id for one in fhir.read_dispenses(prepared, states=fhir.BEING_GIVEN)] == ["fill1"]
-    with pytest.raises(Refused, match=r"bad_document: nothing was given: the status is preparation"):
+    with pytest.raises(Refused, match=r"bad_document: nothing was dispensed: the status is preparation"):
         fhir.read_dispenses(prepared)
-    with pytest.raises(Refused, match="nothing was given: the quantity is 0"):
+    with pytest.raises(Refused, match="nothing was dispensed: the quantity is 0"):
         fhir.read_dispenses(raw(dispense(1, quantity={"value": 0})))
 
 

@@ -94,5 +94,5 @@ async def test_all_of_it_is_written_as_xml_too() -> None:
 async def test_who_may_not_read_the_text_writes_nothing() -> None:
     async with town() as here:
         found = await client.look(here.harbour, (await issued(here)).slip.view)
-        with pytest.raises(Refused, match="not given the sealed text"):
+        with pytest.raises(Refused, match="not allowed to read the prescription"):
             fhir_export.write_request(found, now(here))

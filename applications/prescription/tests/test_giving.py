@@ -40,10 +40,10 @@ def test_who_types_the_same_event_again_means_the_same() -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("20.12.2026 09:30", "the day, the time and its zone: 2026-12-24T09:30+01:00"),
-        ("2023-12-20", "the day, the time and its zone"),
+        ("20.12.2026 09:30", "the date, time and time zone, such as 2026-12-24T09:30+01:00"),
+        ("2023-12-20", "the date, time and time zone"),
         ("2023-12-20T09:30", "a time needs its zone"),
-        ("2170-12-20T09:30Z", "has not come yet"),
+        ("2170-12-20T09:30Z", "is in the future"),
     ],
 )
 def test_when_it_was_given_is_a_moment_that_is_over(text: str, says: str) -> None:

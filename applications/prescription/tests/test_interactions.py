@@ -62,7 +62,7 @@ def test_a_spreadsheet_s_table_is_read_in_every_country(separator: str, tmp_path
     ("text", "says"),
     [
         ("", "it is empty"),
-        ("one,two\n", "first line"),
+        ("one,two\n", "header row"),
         ("first,second,severity,sentence\na,b,c\n", "line 2"),
         ("first,second,severity,sentence\na,b,c,d\na,b,,d\n", "line 3"),
         ('first,second,severity,sentence\na,b,c,"d\n', "line 2"),

@@ -70,7 +70,7 @@ def test_the_text_of_a_photo_has_the_code_somewhere(folder: SlipFolder, tmp_path
         photo.write_text(text)
         assert folder.find(str(photo)) == slip
     photo.write_text("Nothing of the kind")
-    with pytest.raises(Refused, match="no code stands in it"):
+    with pytest.raises(Refused, match="it contains no code"):
         folder.find(str(photo))
 
 

@@ -119,7 +119,7 @@ def test_refills_and_portions() -> None:
         ),
         ("DE", "narcotic", {}, "on their official form: no pharmacy could fill this (BtMVV § 8)"),
         ("DE", "t-prescription", {"first_day": date(2026, 4, 1)}, "prescription.bad_limits"),
-        ("DE", "ordinary", {"products": (GERMAN_PRODUCT + "012345678",)}, "it has 8 digits"),
+        ("DE", "ordinary", {"products": (GERMAN_PRODUCT + "012345678",)}, "it must have 8 digits"),
         ("DE", "ordinary", {"products": (GERMAN_PRODUCT + "1234567X",)}, "prescription.bad_product_number"),
     ],
 )
@@ -160,7 +160,7 @@ def test_every_rule_has_its_source_and_every_kind_can_be_meant() -> None:
         ({"refils": 1}, "refils"),
         (
             {"kinds": [{"name": "a", "title": "A", "valid": {"days": 1}, "found_by": [["x"]]}]},
-            "the last one takes",
+            "the last kind is the default",
         ),
     ],
 )
@@ -176,7 +176,7 @@ async def test_what_the_network_adopted_holds_and_else_the_program_s_own() -> No
     async with network() as care:
         before = await rules_in_force(care.west.rpc, "DE")
         assert (before.rules, before.document) == (rules_of("DE"), None)
-        assert "adopted no prescription.de" in before.source
+        assert "not adopted prescription.de" in before.source
         written["title"] = "Germany, as we decided"
         await adopt(care, json.dumps(written).encode(), 1)
         found = await rules_in_force(care.west.rpc, "de")

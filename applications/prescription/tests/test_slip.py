@@ -39,7 +39,7 @@ def test_a_link_is_read_too(typed: str) -> None:
 
 
 def test_a_voucher_is_no_slip() -> None:
-    with pytest.raises(Refused, match="the code of something else"):
+    with pytest.raises(Refused, match="the code is not for a prescription"):
         slip.read(secret_codes.write(secret_codes.VOUCHER, KNOWN.secret))
 
 

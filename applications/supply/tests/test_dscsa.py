@@ -33,7 +33,7 @@ async def test_a_statement_goes_with_a_shipment(tmp_path: Path) -> None:
         assert told["to"]["id"] == linden.hex()
         assert len(paper.value["transaction_statement"]["states_that_it"]) == 7
         assert paper.missing == [f"{linden.hex()}: name, address"]
-        with pytest.raises(Refused, match="nothing left"):
+        with pytest.raises(Refused, match="did not send"):
             await dscsa.statement(there.linden.book, linden, shipment, table)
 
 
@@ -70,5 +70,5 @@ def test_a_national_drug_code_is_read_from_its_number() -> None:
 
 def test_a_table_without_titles_is_none(tmp_path: Path) -> None:
     (tmp_path / "names.csv").write_text("a,b\n1,2\n")
-    with pytest.raises(Refused, match="code,name"):
+    with pytest.raises(Refused, match="code and name"):
         dscsa.read_table(tmp_path / "names.csv")

@@ -59,7 +59,7 @@ async def test_a_pack_is_refused_by_what_is_wrong_with_it(tmp_path: Path) -> Non
         assert (await asked(harbour, code(1001))).source == "maker"
         await client.recall(there.maker.session, found.lot, "patients")
         assert await reason(linden, code(1002)) == "supply.recalled"
-        assert output.sentence(await asked(linden, code(1002))).startswith("No. Its lot is recalled.")
+        assert output.sentence(await asked(linden, code(1002))).startswith("No. The pack's lot is recalled.")
 
 
 async def test_a_code_without_a_serial_number_says_what_its_lot_does(tmp_path: Path) -> None:
@@ -115,6 +115,6 @@ async def test_what_verify_reads_is_sold(tmp_path: Path) -> None:
 
         linden = there.linden
         await linden.record(Receiving, outside)
-        assert "nobody here can say whether it is genuine" in output.sentence(await asked(linden, outside))
+        assert "its authenticity cannot be checked" in output.sentence(await asked(linden, outside))
         with pytest.raises(Refused, match=r"supply\.expired"):
             await selling.prepared(linden.session, linden.book, typed_events.named([f"{outside}(17)200131"]))
