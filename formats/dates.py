@@ -28,7 +28,7 @@ Precision = Literal["year", "month", "day", "hour", "minute", "second"]
 
 
 class Timestamp(NamedTuple):
-    """A date or time as precise as it was written. It stands for a span: `2024-03` is all of March.
+    """A date or time with the precision of its source text. It represents a span: `2024-03` is all of March.
 
     `start` has a zone only if the text had one. `fraction` holds the digits after the second's decimal sign.
     """
@@ -49,7 +49,7 @@ class Timestamp(NamedTuple):
 
     @property
     def last_day(self) -> date:
-        """The last day of the span, where it was written."""
+        """The last day of the span, in the time zone of the source text."""
         day = self.start.date()
         if self.precision == "year":
             return day.replace(month=12, day=31)
@@ -102,7 +102,7 @@ def to_ms(moment: datetime, zone: tzinfo = UTC) -> int:
 
 
 def from_ms(time_ms: int, zone: tzinfo = UTC) -> datetime:
-    """Return what the clocks in a zone show at a time in milliseconds since 1970."""
+    """Convert milliseconds since 1970 to local time in a zone."""
     return (EPOCH + time_ms * _MILLISECOND).astimezone(zone)
 
 

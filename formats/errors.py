@@ -7,8 +7,8 @@ from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 AREAS: Final = {
     "Importing and recording": {
         "bundle.duplicate_key": CatalogueEntry(
-            "A JSON object has the same member name twice, so that two readers could read two different records.",
-            "Remove one of the two members at the path that the message names.",
+            "A JSON object has a duplicate key. Different parsers could read different records from it.",
+            "Remove one of the duplicate keys at the path shown in the message.",
         ),
         "bundle.empty": CatalogueEntry(
             "The file, or the bundle's list of entries, is empty.",
@@ -19,11 +19,11 @@ AREAS: Final = {
             "Check that the export finished, and that the file was not edited by hand since.",
         ),
         "bundle.not_xml": CatalogueEntry(
-            "The file is not XML as FHIR has it.",
+            "The file is not valid FHIR XML.",
             "Check that the export finished, and that the file was not edited by hand since.",
         ),
         "bundle.not_utf8": CatalogueEntry(
-            "The file is not encoded in UTF-8, as FHIR demands, nor in UTF-16.",
+            "The file is not encoded in UTF-8, which FHIR requires, or in UTF-16.",
             "Save or convert the file as UTF-8.",
         ),
         "bundle.oversized": CatalogueEntry(
@@ -31,46 +31,47 @@ AREAS: Final = {
             "Split the patient's records into several bundles; the message names the limit.",
         ),
         "bundle.too_deep": CatalogueEntry(
-            "The JSON nests deeper than its limit.",
-            "No medical record nests so deep: check what wrote the file.",
+            "The document exceeds the nesting depth limit.",
+            "Check the program that wrote the file. Valid medical records are not nested this deeply.",
         ),
     },
     "Finding patients": {
         "patients.bad_number": CatalogueEntry(
-            "The text is no number of this kind: too short or long, or its check digits are wrong.",
-            "Compare it with the document that it stands on. The number itself is never repeated in a message.",
+            "The national identifier has the wrong length or invalid check digits.",
+            "Check it against the patient's identity document. For privacy, messages never show the "
+            "identifier.",
         ),
         "patients.placeholder": CatalogueEntry(
-            "This is what people type where they do not know the number.",
-            "Ask for the person's own number, or find them by a card. Someone without a number cannot be found by "
-            "one.",
+            "The national identifier is a placeholder that is commonly entered for an unknown value.",
+            "Ask for the patient's real identifier, or find the patient by their card. A patient without a "
+            "national identifier cannot be found this way.",
         ),
         "patients.unknown_scheme": CatalogueEntry(
-            "This kind of official number is not known.",
-            "Write the kind before the number, as in `us-ssn:` or `gb-nhs:`. Any country's passport is `us- "
-            "passport:` and the like.",
+            "The national identifier scheme is not supported.",
+            "Prefix the identifier with its scheme, such as `us-ssn:` or `gb-nhs:`. For a passport, use the "
+            "country code, as in `us-passport:`.",
         ),
     },
     "Sums of money": {
         "money.bad_currency": CatalogueEntry(
-            "A currency is named otherwise than by three letters.",
-            "Write its code of ISO 4217, such as `USD`.",
+            "The currency is not a three-letter code.",
+            "Use an ISO 4217 currency code, such as `USD`.",
         ),
         "money.bad_sum": CatalogueEntry(
-            "A sum is no number, or can be read in two ways.",
-            "Write it with a point and without signs for thousands: `1234.50`.",
+            "The amount is not a number, or its separators are ambiguous.",
+            "Use a decimal point and no thousands separators: `1234.50`.",
         ),
         "money.not_positive": CatalogueEntry(
-            "A sum is zero or less, where something is to be paid or held.",
-            "Write what is to move, without a sign. Money comes back when whoever has it pays it.",
+            "The amount to pay or reserve is zero or negative.",
+            "Enter a positive amount without a sign. To reverse a payment, the recipient must pay it back.",
         ),
         "money.too_large": CatalogueEntry(
-            "A sum has more minor units than 64 bits hold.",
-            "Check the number: it is larger than all money there is.",
+            "The amount in minor units does not fit in 64 bits.",
+            "Check the amount for extra digits.",
         ),
         "money.too_precise": CatalogueEntry(
-            "A sum has more digits behind the point than its currency.",
-            "Correct the sum where it comes from: nobody rounds what somebody else is to pay.",
+            "The amount has more decimal places than its currency allows.",
+            "Correct the amount in the source system. Consilium never rounds amounts.",
         ),
     },
 }

@@ -1,6 +1,6 @@
-"""JSON in which a member comes twice: one program reads the first, another the last, and people what they see first.
+"""Reject JSON objects with duplicate keys, because parsers and human readers disagree about which value wins.
 
-So what people sign or rely on is refused where it has one. A decoder by itself keeps the last, and says nothing.
+Use this check for any document that a user signs or relies on. Ordinary decoders silently keep the last value.
 """
 
 from __future__ import annotations
@@ -12,13 +12,21 @@ from consilium.ledger.errors import Refused
 
 
 def refuse_repeated(raw: bytes, what: str) -> None:
-    """Raises Refused `codec.malformed` with the name. Whatever else is wrong with the JSON, its reader finds."""
+    """Check that no object in a JSON document repeats a key. Other syntax errors are left to the caller's parser.
+
+    Args:
+        raw: The JSON document.
+        what: A description of the document for the error message.
+
+    Raises:
+        Refused: `codec.malformed`, naming the repeated key.
+    """
 
     def members(pairs: list[tuple[str, Any]]) -> None:
         seen: set[str] = set()
         for name, _ in pairs:
             if name in seen:
-                raise Refused("codec.malformed", f"{what} has the member {name[:64]!r} twice")
+                raise Refused("codec.malformed", f"{what} has the duplicate key {name[:64]!r}")
             seen.add(name)
 
     try:

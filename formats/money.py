@@ -1,11 +1,11 @@
-"""Sums of money as people and files write them, in whole minor units: 120.50 US dollars are 12,050 cents.
+"""Parse and format amounts of money as integer minor units: 120.50 US dollars are 12,050 cents.
 
-A sum is exact, or refused: nobody rounds what somebody else is to pay. `120`, `120.5` and `120.5000` are fine for a
-currency with two digits, `120.5050` is not. Points and commas are read where they can mean one thing alone: `1,234.50`
-and `1.234,50` are the same, and both `1,234` and `1.234` are refused. But numbers of files, and sums as `written` has
-them, always have a point before the fraction: `1.234` Kuwaiti dinars are 1,234 fils.
+Amounts are never rounded. A currency with two decimal places accepts `120`, `120.5` and `120.5000`, but not
+`120.5050`. Separators must be unambiguous: `1,234.50` and `1.234,50` are equal, while `1,234` and `1.234` are
+rejected. In machine-written numbers and the output of `written`, a point is always the decimal separator: `1.234`
+Kuwaiti dinars are 1,234 fils.
 
-Source of the digits: ISO 4217, list one.
+Source of the decimal places: ISO 4217, list one.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ DIGITS: Final = {
     **dict.fromkeys(("BHD", "IQD", "JOD", "KWD", "LYD", "OMR", "TND"), 3),
     **dict.fromkeys(("CLF", "UYW"), 4),
 }
-"""Of minor units, where they are not two."""
+"""Decimal places of the currencies that do not have two."""
 DIGITS_USUAL: Final = 2
 WITH_THOUSANDTHS: Final = 3
-"""Of such a currency every sum has three digits behind its point."""
+"""In a currency with three decimal places, a point before three digits is always the decimal separator."""
 WRITTEN_CHARS_MAX: Final = 64
 
 _CODE: Final = re.compile(r"[A-Za-z]{3}")
@@ -40,33 +40,37 @@ _WRITTEN: Final = re.compile(
 _GROUPED: Final = re.compile(
     r"[+-]?[0-9]{1,3}(?:,[0-9]{3}){2,}(?:\.[0-9]+)?|[+-]?[0-9]{1,3}(?:,[0-9]{3})+\.[0-9]+"
 )
-"""1,234,567 or 1,234.50: here a comma can only part thousands."""
+"""Matches 1,234,567 or 1,234.50, in which a comma can only be a thousands separator."""
 _SHORT: Final = re.compile(r"[1-9][0-9]{0,2}")
-"""What can stand before thousands."""
+"""Matches the digits that can precede a thousands separator."""
 _SWAPPED: Final = str.maketrans(",.", ".,")
 
 
 def digits_of(code: str) -> int:
-    """How many digits the minor unit of a currency has."""
+    """Return the number of decimal places of a currency."""
     return DIGITS.get(code, DIGITS_USUAL)
 
 
 def currency_code(text: str) -> str:
-    """A code of three letters, however it is written. Raises Refused `money.bad_currency`."""
+    """Return a three-letter currency code in upper case. Raises Refused `money.bad_currency`."""
     if not _CODE.fullmatch(text.strip()):
         raise Refused("money.bad_currency", f"{text[:20]!r}")
     return text.strip().upper()
 
 
 def with_currency(text: str) -> tuple[str, str | None]:
-    """A sum as somebody types it, and the code that stands before or behind it: `1,234.50 USD`, `EUR 20`, `20`.
+    """Split input such as `1,234.50 USD`, `EUR 20` or `20` into the amount and the optional currency code.
 
-    Raises Refused `money.bad_currency`, `money.bad_sum`.
+    Raises:
+        Refused: `money.bad_currency` or `money.bad_sum`.
     """
     text = text.strip()
     sign = next((one for one in text[:WRITTEN_CHARS_MAX] if unicodedata.category(one) == "Sc"), None)
     if sign is not None:
-        raise Refused("money.bad_currency", f"{text[:20]!r}: {sign} alone does not say which")
+        raise Refused(
+            "money.bad_currency",
+            f"{text[:20]!r}: the symbol {sign} does not identify a currency; use a three-letter code",
+        )
     parts = _WITH_CODE.fullmatch(text) if len(text) <= WRITTEN_CHARS_MAX else None
     if parts is None or not parts[2] or (parts[1] and parts[3]):
         raise Refused("money.bad_sum", repr(text[:WRITTEN_CHARS_MAX]))
@@ -75,10 +79,15 @@ def with_currency(text: str) -> tuple[str, str | None]:
 
 
 def minor_units(written: str | int | Decimal, digits: int, *, by_program: bool = False) -> int:
-    """A sum in minor units, which may be negative. Somebody typed a text, unless it is written `by_program`, as FHIR's
-    decimals are: then a point always stands before the fraction.
+    """Convert an amount, which may be negative, to minor units.
 
-    Raises Refused `money.bad_sum`, `money.too_precise`, `money.too_large`.
+    Args:
+        written: The amount.
+        digits: The currency's number of decimal places.
+        by_program: Set for machine-written text, such as a FHIR decimal, in which a point is always decimal.
+
+    Raises:
+        Refused: `money.bad_sum`, `money.too_precise` or `money.too_large`.
     """
     has_point = by_program or not isinstance(written, str) or digits == WITH_THOUSANDTHS
     text = _bounded(written).strip()
@@ -95,7 +104,7 @@ def minor_units(written: str | int | Decimal, digits: int, *, by_program: bool =
     if not (point == "." and has_point) and len(fraction) == 3 and _SHORT.fullmatch(whole):
         raise Refused("money.bad_sum", f"{text!r} may be {whole}{fraction} or {whole}.{fraction}")
     if fraction[digits:].strip("0"):
-        raise Refused("money.too_precise", f"{text!r}, and the currency has {digits} digits behind the point")
+        raise Refused("money.too_precise", f"{text!r}: the currency has only {digits} decimal places")
     units = int(re.sub(r"\D", "", whole) + fraction[:digits].ljust(digits, "0"))
     if units > UINT_MAX:
         raise Refused("money.too_large", text)
@@ -103,14 +112,17 @@ def minor_units(written: str | int | Decimal, digits: int, *, by_program: bool =
 
 
 def written(units: int, digits: int) -> str:
-    """Minor units as a number with all digits of the currency, without its code: `120.50`, `-3.00`."""
+    """Format minor units with all decimal places and no currency code: `120.50`, `-3.00`."""
     whole, rest = divmod(abs(units), 10**digits)
     text = f"{whole}.{rest:0{digits}}" if digits else str(whole)
     return f"-{text}" if units < 0 else text
 
 
 def _bounded(written: str | int | Decimal) -> str:
-    """The sum in digits. A file can say `1e999999999` in twelve characters."""
+    """Return the amount as plain digits.
+
+    Huge exponents such as `1e999999999` are rejected before they are expanded.
+    """
     if isinstance(written, int) and abs(written) > UINT_MAX:
         raise Refused("money.too_large", f"a number of {written.bit_length()} bits")
     if not isinstance(written, Decimal) or not written.is_finite():

@@ -1,13 +1,11 @@
-"""Official numbers of persons, as people write them and as they are compared.
+"""Validate and normalise national patient identifiers.
 
-A number is only compared by a tag that is a hash in the end (`client.crypto.tagging`), so "943 476 5919" and
-"943-476-5919" must become one text first. A scheme is a country and a kind, such as `gb-nhs`: the same digits mean
-different people in two of them. What cannot be such a number is refused before anybody is asked: a wrong check digit,
-and what is typed where nobody knows the number.
+Identifiers are compared only by a derived token (`client.crypto.tagging`), so "943 476 5919" and "943-476-5919"
+must first become the same text. A scheme is a country and a type, such as `gb-nhs`; equal digits in two schemes
+mean different people. Wrong check digits and placeholders are rejected before any lookup. Numbers that a family
+shares (insurance cards, Australian Medicare cards) are not supported, because they do not identify a person.
 
-Numbers that a family shares (insurance cards, Australian Medicare cards) are no scheme here: they name no person.
-
-Source of the check digits: python-stdnum 2, with which 56,000 drawn numbers were compared.
+Source of the check digits: python-stdnum 2, against which 56,000 random numbers were compared.
 """
 
 from __future__ import annotations
@@ -23,9 +21,9 @@ from consilium.ledger.errors import Refused
 
 TEXT_CHARS_MAX: Final = 64
 DIGITS_MIN: Final = 3
-"""Of a passport or an identity card: else "UNKNOWN" were one."""
+"""The minimum number of digits in a passport or identity card number. This rejects values such as "UNKNOWN"."""
 DIGITS_TELLING: Final = 7
-"""Beside letters, so many equal or counted digits were typed by somebody who did not know the number."""
+"""An alphanumeric identifier with this many identical or consecutive digits is a placeholder."""
 
 _SEPARATORS: Final = re.compile(r"[\s.\-/_\u2010-\u2015\u2212]+")
 _SPACES: Final = re.compile(r"\s+")
@@ -62,32 +60,31 @@ _ODD_IT: Final = (
 _LETTERS_NZ: Final = "ABCDEFGHJKLMNPQRSTUVWXYZ"
 _COUNTING: Final = "01234567890123456789"
 _NEVER_ISSUED: Final = frozenset({"us-ssn:078051120", "us-ssn:219099999", "us-ssn:457555462"})
-"""Printed in advertisements, and typed ever since."""
+"""Numbers that appeared in advertisements and are widely used as placeholders."""
 
 
 @dataclass(frozen=True, slots=True)
 class OfficialNumber:
-    """A number that may be compared. Its text is never shown."""
+    """A validated, normalised national identifier. Its text is never displayed."""
 
     scheme: str
     text: str = field(repr=False)
 
     @property
     def encoded(self) -> bytes:
-        """What is hashed."""
+        """The canonical bytes to hash."""
         return codec.encode((self.scheme, self.text))
 
 
 class Scheme(NamedTuple):
-    """What numbers of a scheme look like without separators, whether the check digits are right, and the part that is
-    compared."""
+    """A scheme's description, pattern (without separators), check digit test and normalisation."""
 
     words: str
     pattern: str
     is_sound: Callable[[str], bool] = lambda text: True
     compared: Callable[[str], str] = lambda text: text
     keeps_signs: bool = False
-    """Whether a hyphen means something."""
+    """Whether hyphens are significant."""
 
 
 def _figures(text: str) -> list[int]:
@@ -104,7 +101,7 @@ def _luhn(text: str) -> bool:
 
 
 def _ssn(text: str) -> bool:
-    # From 900 on they are taxpayer numbers (ITIN), which stand in the same field.
+    # Numbers from 900 are accepted: they are taxpayer numbers (ITIN), which are entered in the same field.
     return text[:3] not in ("000", "666") and text[3:5] != "00" and text[5:] != "0000"
 
 
@@ -178,7 +175,7 @@ def _cpf(text: str) -> bool:
 
 def _nhi(text: str) -> bool:
     if not text[5:].isdigit():
-        return True  # the form that is issued since 2019; its letter is checked by the issuer
+        return True  # This is the format issued since 2019. Only the issuer checks its letter.
     letters = [_LETTERS_NZ.index(one) + 1 for one in text[:3]]
     weighed = sum(one * w for one, w in zip([*letters, *_figures(text[3:6])], range(7, 1, -1), strict=True))
     return weighed % 11 != 0 and (11 - weighed % 11) % 10 == int(text[6])
@@ -190,7 +187,7 @@ SCHEMES: Final[dict[str, Scheme]] = {
     "be-nn": Scheme("Belgium: national register number", r"\d{11}", _rrn),
     "br-cpf": Scheme("Brazil: CPF", r"\d{11}", _cpf),
     "ch-ahv": Scheme("Switzerland: AHV number", r"756\d{10}", _ean),
-    "de-kvnr": Scheme("Germany: health insurance number, the part that stays", r"[A-Z]\d{9}", _kvnr),
+    "de-kvnr": Scheme("Germany: health insurance number, permanent part", r"[A-Z]\d{9}", _kvnr),
     "dk-cpr": Scheme("Denmark: CPR number", r"[0-3]\d[01]\d{7}"),
     "es-dni": Scheme("Spain: DNI or NIE", r"(\d{7,8}|[XYZ]\d{7})[A-Z]", _dni, lambda text: text.zfill(9)),
     "fi-hetu": Scheme(
@@ -224,12 +221,12 @@ SCHEMES: Final[dict[str, Scheme]] = {
     ),
     "us-ssn": Scheme("United States: Social Security number", r"\d{9}", _ssn),
 }
-"""By name: a country and a kind."""
+"""The supported schemes, by country and type."""
 ANYWHERE: Final = {
     "national-id": Scheme("identity number of a country that is not listed", r"[A-Z0-9]{5,20}"),
     "passport": Scheme("passport, by the country that issued it", r"[A-Z0-9]{5,12}"),
 }
-"""Kinds that every country may have: `ke-national-id`, `us-passport`."""
+"""Generic types that work with any country code: `ke-national-id`, `us-passport`."""
 
 SYSTEMS: Final[dict[str, str]] = {
     "fhir.de/NamingSystem/gkv/kvid-10": "de-kvnr",
@@ -255,26 +252,33 @@ SYSTEMS: Final[dict[str, str]] = {
     "2.16.840.1.113883.4.1": "us-ssn",
     "2.16.840.1.113883.4.927": "us-mbi",
 }
-"""What FHIR's `Identifier.system` calls them, without `https://` and `urn:oid:`."""
+"""Maps FHIR `Identifier.system` values, without `https://` or `urn:oid:`, to schemes."""
 
 
 def official_number(scheme: str, written: str) -> OfficialNumber:
-    """A number as somebody wrote it, ready to be compared.
+    """Validate and normalise a national identifier.
 
-    Raises Refused `patients.unknown_scheme`, `patients.bad_number`, `patients.placeholder`. No message repeats it.
+    Args:
+        scheme: The scheme's name, such as `gb-nhs`.
+        written: The identifier as entered. Error messages never include it.
+
+    Raises:
+        Refused: `patients.unknown_scheme`, `patients.bad_number` or `patients.placeholder`.
     """
     name = scheme.strip().lower()
     known = SCHEMES.get(name)
     if known is None and re.fullmatch(r"[a-z]{2}-.+", name):
         known = ANYWHERE.get(name[3:])
     if known is None:
-        # Whoever leaves the kind out has typed the number in its place.
-        said = f"{name!r}; there are " if re.fullmatch(r"[a-z-]{1,40}", name) else "there are "
+        # If the user omitted the scheme, `name` holds the identifier itself and must not be shown.
+        said = (
+            f"{name!r}; supported schemes: " if re.fullmatch(r"[a-z-]{1,40}", name) else "supported schemes: "
+        )
         raise Refused("patients.unknown_scheme", said + ", ".join(sorted(SCHEMES)))
     text = unicodedata.normalize("NFKC", written[: TEXT_CHARS_MAX + 1]).upper()
     text = (_SPACES if known.keeps_signs else _SEPARATORS).sub("", text)
     if not text.isascii() or not re.fullmatch(known.pattern, text):
-        raise Refused("patients.bad_number", f"{name} ({known.words}): it does not look like one")
+        raise Refused("patients.bad_number", f"{name} ({known.words}): the format is wrong")
     digits = re.sub(r"\D", "", text)
     nearly_all = text.isdigit() or len(digits) >= DIGITS_TELLING
     counts = digits in _COUNTING or digits[::-1] in _COUNTING
@@ -288,8 +292,7 @@ def official_number(scheme: str, written: str) -> OfficialNumber:
 
 
 def number_of_identifier(system: str, value: str) -> OfficialNumber | None:
-    """The official number in a FHIR identifier; None where its system is none of SYSTEMS. Raises as
-    `official_number`."""
+    """Return the national identifier in a FHIR Identifier, or None for other systems. Raises as `official_number`."""
     bare = re.sub(r"^(https?://|urn:oid:)", "", system.strip(), flags=re.IGNORECASE).rstrip("/")
     scheme = SYSTEMS.get(bare)
     return None if scheme is None else official_number(scheme, value)

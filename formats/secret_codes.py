@@ -1,13 +1,13 @@
-"""Codes that people type, read out and scan: sixteen secret bytes as 28 letters in groups of four.
+"""Encode 16-byte secrets as codes that people can type, read aloud or scan: 28 characters in groups of four.
 
-They are in Crockford's base 32. Case, blanks and hyphens do not matter, O is 0, I and L are 1. Two letters are a check
-that notices any two wrong ones, and where one is wrong finds its group. A code also says of what kind it is: so nobody
-hands in a voucher as a prescription.
+Codes use Crockford's base 32: case, spaces and hyphens are ignored, O reads as 0, and I and L as 1. Two check
+characters detect any two errors and locate a single one. Each code includes its type, so a voucher cannot be
+presented as a prescription.
 
-    text = codes.write(codes.VOUCHER, secret)
-    kind, secret = codes.read(text, BAD_CODE)
+    text = secret_codes.write(secret_codes.VOUCHER, secret)
+    kind, secret = secret_codes.read(text, BAD_CODE)
 
-Source: Crockford, Base 32 (crockford.com/base32.html); the check is a Reed-Solomon code over 32 elements.
+Source: Crockford, Base 32 (crockford.com/base32.html). The check is a Reed-Solomon code over GF(32).
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ SECRET_BYTES: Final = 16
 CODE_CHARS: Final = 28
 GROUP_CHARS: Final = 4
 CODE_TEXT_CHARS_MAX: Final = 2_000
-"""Of what somebody typed or scanned, link and blanks included."""
+"""The maximum length of typed or scanned input, including any URL and spaces."""
 
 SLIP, SLIP_VIEW, VOUCHER, COVERAGE = range(4)
-"""Kinds of codes: a prescription, one to look at alone, money, a patient's coverage. There is room for no more."""
+"""The code types: prescription, view-only prescription, voucher and coverage. The format has no room for more."""
 
 _STANDS: Final = re.compile(
     rf"(?<![0-9A-Za-z])(?=((?:[0-9A-Za-z]{{{GROUP_CHARS}}}[\s\u2010-\u2015-]{{0,3}}){{{CODE_CHARS // GROUP_CHARS}}})"
@@ -37,7 +37,7 @@ _CHECK_LETTERS: Final = 2
 
 
 def write(kind: int, secret: bytes) -> str:
-    """A code as people read and type it."""
+    """Format a type and secret as a code."""
     value = kind << (8 * SECRET_BYTES) | int.from_bytes(secret, "big")
     digits = [value >> 5 * place & 31 for place in reversed(range(CODE_CHARS - _CHECK_LETTERS))]
     letters = "".join(_LETTERS[one] for one in (*digits, *_check(digits)))
@@ -45,15 +45,15 @@ def write(kind: int, secret: bytes) -> str:
 
 
 def read(text: str, refusal: Refusal) -> tuple[int, bytes]:
-    """Kind and secret of a code that somebody typed, or of the link that a picture says. Raises the refusal."""
+    """Parse a typed code or a scanned URL into its type and secret. Invalid input raises the `refusal` error."""
     if len(text) > CODE_TEXT_CHARS_MAX:
         raise refusal(f"{len(text)} characters")
     letters = _IGNORED.sub("", re.split(r"[#/=:]", text.strip())[-1]).upper().translate(_FORGIVEN)
     strange = next((one for one in letters if one not in _LETTERS), None)
     if strange is not None:
-        raise refusal(f"no code has the character {strange!r}")
+        raise refusal(f"a code cannot contain the character {strange!r}")
     if len(letters) != CODE_CHARS:
-        raise refusal(f"a code has {CODE_CHARS} letters and digits; here are {len(letters)}")
+        raise refusal(f"a code has {CODE_CHARS} letters and digits; this one has {len(letters)}")
     digits = [_LETTERS.index(one) for one in letters]
     wrong = _wrong_place(digits)
     if wrong is not None:
@@ -72,26 +72,26 @@ def read(text: str, refusal: Refusal) -> tuple[int, bytes]:
 
 
 def read_slip(word: str, text: str, refusal: Refusal) -> bytes:
-    """The secret of a slip, which people keep behind a word, as `VISIT-…`, or without it. Raises the refusal."""
+    """Return the secret of a slip code with an optional prefix such as `VISIT-`. Invalid input raises `refusal`."""
     said = re.split(r"[#/=]", text[: CODE_TEXT_CHARS_MAX + 1].strip())[-1].strip()
     kind, secret = read(re.sub(rf"^{word}[\s\-\u2010-\u2015._:]*", "", said, flags=re.IGNORECASE), refusal)
     if kind != SLIP:
-        raise refusal("it is the code of something else, perhaps of a voucher")
+        raise refusal("this is a different type of code, such as a voucher")
     return secret
 
 
 def in_text(text: str) -> list[str]:
-    """Where a code may stand in a text, as that of a photo or a page: the likeliest first, each to be `read`."""
+    """Return the candidate codes in a text, most likely first. Validate each with `read`."""
     return sorted({found[1] for found in _STANDS.finditer(text)}, key=lambda one: -one.count("-"))
 
 
-# --- the check ------------------------------------------------------------------------------------------------------
-# Letters are numbers of a field with 32 elements, in which adding is `^`. A code is right where the polynomial of its
-# letters is zero at two given points.
+# --- check characters ---
+# Each character is an element of GF(32), in which addition is `^`. A code is valid if the polynomial of
+# its characters is zero at two fixed points.
 
 
 def _powers() -> list[int]:
-    """2 to the power of each number below 31, modulo x^5 + x^2 + 1."""
+    """Return the powers of 2 from 0 to 30, modulo x^5 + x^2 + 1."""
     found = [1]
     while len(found) < 31:
         double = found[-1] << 1
@@ -114,7 +114,7 @@ def _value(digits: list[int], point: int) -> int:
 
 
 def _check(digits: list[int]) -> tuple[int, int]:
-    """The two letters that make a code of the others: it is zero at 2 and at 4."""
+    """Return the two check characters that make the polynomial zero at 2 and at 4."""
     at_two, at_four = (_value([*digits, 0, 0], point) for point in (2, 4))
     # high * 2 + low = at_two and high * 4 + low = at_four; 2 + 4 is 6
     high = _times(at_two ^ at_four, _POWERS[-_POWERS.index(6) % 31])
@@ -122,7 +122,7 @@ def _check(digits: list[int]) -> tuple[int, int]:
 
 
 def _wrong_place(digits: list[int]) -> int | None:
-    """None where the code is right; the place of the letter where one is wrong; another number where more are."""
+    """Return None for a valid code, the index of a single wrong character, or an invalid index for several errors."""
     at_two, at_four = _value(digits, 2), _value(digits, 4)
     if not at_two and not at_four:
         return None

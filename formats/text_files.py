@@ -44,5 +44,5 @@ def read_json(raw: bytes, description: str, parse_float: Callable[[str], object]
         value = json.loads(text, parse_float=parse_float)
         json.dumps(value, ensure_ascii=False, default=str).encode()  # Encoding rejects unpaired surrogates.
     except (ValueError, RecursionError) as error:
-        raise ValueError(f"no JSON: {error}") from None
+        raise ValueError(f"invalid JSON: {error}") from None
     return value

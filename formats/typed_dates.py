@@ -138,7 +138,7 @@ def parse_clock(text: str) -> time:
     try:
         return time(hour, int(minute or 0), int(second or 0), int(f"{fraction or '':0<6.6}"), offset)
     except ValueError:
-        raise ValueError(f"there is no {text[:40]} in a day") from None
+        raise ValueError(f"{text[:40]} is not a valid time of day") from None
 
 
 def _zone(text: str) -> tzinfo:

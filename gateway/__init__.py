@@ -1,4 +1,4 @@
-"""The processes beside a node: the FHIR endpoint, the MLLP listener and the FHIR connector.
+"""The node's sidecar processes: the FHIR endpoint, the MLLP listener and the FHIR connector.
 
 A FHIR request passes through `rest` (parsing), `smart` (authentication) and `charts` (the access decision and
 decryption), and then `search`, `bulk`, `consent`, `subscriptions` or `writes`. Searches only cover charts that the

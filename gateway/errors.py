@@ -7,104 +7,113 @@ from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 AREAS: Final = {
     "Consents, treatment and representatives": {
         "consent.not_representable": CatalogueEntry(
-            "A FHIR Consent says something that the ledger cannot hold, at the element that the message names.",
-            "Have the patient sign a Consent without that element. What is merely unknown can "
-            "be named: `consilium consent import` has `--name` for people and `--policy` for policies.",
+            "The FHIR Consent contains an element that the ledger cannot represent. The message names the "
+            "element.",
+            "Have the patient sign a Consent without that element. If a person or policy is only "
+            "unrecognised, map it with `--name` or `--policy` of `consilium consent import`.",
         ),
     },
     "A FHIR endpoint": {
         "gateway.bad_request": CatalogueEntry(
-            "The FHIR endpoint does not understand the request, or a value in it.",
-            "Correct what the message names. `GET [base]/metadata` says what is served.",
+            "The FHIR request is malformed or contains an invalid value.",
+            "Correct the problem shown in the message. `GET [base]/metadata` lists what the endpoint "
+            "supports.",
         ),
         "gateway.denied": CatalogueEntry(
-            "You may not read this patient's chart for this purpose, or there is no such patient.",
-            "Ask the patient for a consent, or have the treatment attested. Where a life is at risk, break the glass: "
-            "`POST [base]/Patient/[id]/$break-the-glass`, and ask with the header `Purpose-Of-Use: BTG`.",
+            "You may not read this patient's chart for this purpose, or the patient does not exist.",
+            "Ask the patient for consent, or have the treatment relationship attested. If life is at risk, "
+            "break the glass with `POST [base]/Patient/[id]/$break-the-glass` and send the header "
+            "`Purpose-Of-Use: BTG`.",
         ),
         "gateway.drafts_full": CatalogueEntry(
-            "Too many consents wait for this patient's signature, or for signatures at this endpoint.",
-            "Have them signed, or take some back: `DELETE Consent/[id]`. Each ends by itself after 30 days.",
+            "Too many draft consents await a signature, either for this patient or at this endpoint.",
+            "Have them signed, or withdraw some with `DELETE Consent/[id]`. Drafts expire after 30 days.",
         ),
         "gateway.ended": CatalogueEntry(
-            "The time for which you could read this patient's chart is over, and an application asks by itself, again "
-            "and again.",
-            "Open the patient anew: `GET [base]/Patient/[id]` asks for another decision.",
+            "Your access to this patient's chart has expired, and an application's automatic polling does "
+            "not renew it.",
+            "Open the patient again: `GET [base]/Patient/[id]` requests a new access decision.",
         ),
         "gateway.hook_refused": CatalogueEntry(
-            "The FHIR endpoint sends no notifications to this address.",
-            "Give one that begins with `https://` and is on the internet. What is inside your institution's network "
-            "stands in `hook_networks`, in `[gateway]` of the node's configuration: ask its operator.",
+            "The webhook URL is not allowed by this FHIR endpoint.",
+            "Use a public `https://` URL. To use an internal address, ask the node operator to add its "
+            "network to `hook_networks` in the `[gateway]` configuration section.",
         ),
         "gateway.no_format": CatalogueEntry(
-            "The FHIR endpoint does not write what the request accepts.",
+            "The FHIR endpoint does not support any of the response formats that the request accepts.",
             "Accept `application/fhir+json` or `application/fhir+xml`, in FHIR version 4.0.",
         ),
         "gateway.not_patched": CatalogueEntry(
-            "The patch does not fit the resource as it is.",
-            "Read the resource again, and make the patch for that version.",
+            "The patch cannot be applied to the current version of the resource.",
+            "Read the resource again and create the patch for that version.",
         ),
         "gateway.not_found": CatalogueEntry(
-            "The open charts have no such resource, or the FHIR endpoint has no such address.",
-            "Check type and id. What is in a chart is found by a search, or by `Patient/[id]/$everything`.",
+            "The resource is not in any chart that you have open, or the FHIR endpoint does not serve this "
+            "URL.",
+            "Check the resource type and id. To list a chart's resources, use a search or "
+            "`Patient/[id]/$everything`.",
         ),
         "gateway.out_of_scope": CatalogueEntry(
-            "The application was not let do this.",
-            "Ask for a scope that covers it, such as `patient/Observation.rs`, and log in again.",
+            "The application's SMART scopes do not allow this request.",
+            "Request a scope that covers it, such as `patient/Observation.rs`, and log in again.",
         ),
         "gateway.stale": CatalogueEntry(
-            "The request was meant for another state of the chart than the present one.",
-            "Read the resource again, and decide anew.",
+            "The request is based on an outdated version of the chart or resource.",
+            "Read the resource again, and retry if the change still applies.",
         ),
         "gateway.subscriptions_full": CatalogueEntry(
-            "You have too many subscriptions at this FHIR endpoint, or everybody has together.",
-            "`GET [base]/Subscription` lists yours. Delete what nobody waits for, or put several patients into one "
-            "filter.",
+            "Your subscription limit, or the total limit of this FHIR endpoint, has been reached.",
+            "List your subscriptions with `GET [base]/Subscription`. Delete unused ones, or combine several "
+            "patients in one filter.",
         ),
         "gateway.subscriptions_unusable": CatalogueEntry(
-            "The file with the subscriptions cannot be read or written.",
-            "Look at the file that the message names: it needs room on the disk, and belongs to the node's user. "
-            "Without it applications subscribe anew.",
+            "The subscription database cannot be read or written.",
+            "Check that the disk has free space and that the node's user owns the file. If you delete the "
+            "file, applications must subscribe again.",
         ),
         "gateway.too_costly": CatalogueEntry(
-            "The answer would be larger than the FHIR endpoint puts into one.",
-            "Ask for fewer types with `_type`, or for what is newer with `_since`; a Group's charts go out with "
+            "The response would exceed the FHIR endpoint's size limit.",
+            "Narrow the request with `_type` or `_since`. For the charts of a Group, use "
             "`Group/[id]/$export`.",
         ),
         "gateway.too_often": CatalogueEntry(
-            "You asked who patients are as often as one person may within an hour.",
-            "Wait. A list of many patients goes to the FHIR endpoint as a Group, with their record numbers.",
+            "You have reached the hourly limit of patient lookups for one user.",
+            "Try again later. To look up many patients, send a Group that lists their medical record "
+            "numbers.",
         ),
         "gateway.unauthorised": CatalogueEntry(
-            "The request has no token, or one that is unknown or has ended.",
-            "Log in again. `[base]/.well-known/smart-configuration` says where.",
+            "The access token is missing, unknown or expired.",
+            "Log in again. `[base]/.well-known/smart-configuration` lists the authorisation endpoints.",
         ),
         "gateway.unreachable": CatalogueEntry(
-            "The institution's node does not answer, or the network does not decide at the moment. Charts of the "
-            "institution's own that are open stay open.",
-            "Try again after the time that the answer names. `consilium node status` shows what the node lacks.",
+            "The institution's node is not responding, or the network cannot make access decisions at "
+            "present. Charts that are already open and held by this institution remain readable.",
+            "Retry after the time in the `Retry-After` header. Run `consilium node status` to check the "
+            "node.",
         ),
         "gateway.unsupported_media": CatalogueEntry(
-            "The body of the request is of a type that the FHIR endpoint does not read there.",
+            "The FHIR endpoint does not accept this content type at this URL.",
             "Send `application/fhir+json`, and a search as `application/x-www-form-urlencoded`.",
         ),
         "staffroom.changed_elsewhere": CatalogueEntry(
-            "The same text was changed in another window.",
-            "Open it again: the page shows what is kept. What you typed here stays in this window until you leave it.",
+            "This draft was changed in another window.",
+            "Reopen the draft to see the saved version. Your text stays in this window until you leave the "
+            "page.",
         ),
         "staffroom.full": CatalogueEntry(
-            "The institution keeps no more unfinished texts or handovers of this person, or none so long.",
-            "Finish some, or make this one shorter.",
+            "You have too many saved drafts or handovers, or this one is too long.",
+            "Complete some of them, or shorten this one.",
         ),
         "staffroom.unknown_code": CatalogueEntry(
-            "No emergency waits for a signature under this code: it is mistyped, or its ten minutes are over.",
-            "Compare it with the other screen, or let the first person begin again.",
+            "No emergency access request has this co-signature code. The code is mistyped, or it expired "
+            "after ten minutes.",
+            "Check the code on your colleague's screen, or ask them to start again.",
         ),
     },
     "Following a hospital's FHIR server": {
         "following.bad_answer": CatalogueEntry(
-            "The hospital's FHIR server answered something that FHIR does not know, or that has no end.",
-            "Ask whoever runs the server, with what the message names. It is asked again by itself.",
+            "The hospital's FHIR server returned a response that is not valid FHIR, or that never ends.",
+            "Report the message to the server's administrator. The connector retries automatically.",
         ),
         "following.bad_list": CatalogueEntry(
             "An opt-out list on the hospital's FHIR server is incomplete, or has a member that the connector cannot "
@@ -113,167 +122,179 @@ AREAS: Final = {
             "member is another Group, remove it and give that Group as a further opt-out list.",
         ),
         "following.bad_source": CatalogueEntry(
-            "The hospital's FHIR server cannot be followed as the options or `[follow]` say.",
-            "Correct what the message names.",
+            "The FHIR connector's options or `[follow]` settings are invalid.",
+            "Correct the setting shown in the message.",
         ),
         "following.busy": CatalogueEntry(
-            "The hospital's FHIR server asks for a pause.",
-            "Nothing to do: it is asked again when it says. If that goes on, raise `every_s` in `[follow]`, or ask "
-            "whoever runs the server for a higher limit.",
+            "The hospital's FHIR server is rate-limiting the connector.",
+            "No action is needed: the connector retries after the requested delay. If this continues, "
+            "increase `every_s` in `[follow]`, or ask the server's administrator for a higher limit.",
         ),
         "following.denied": CatalogueEntry(
-            "The hospital's FHIR server does not let us read.",
-            "Register the public key there that `consilium gateway follow --new-key` showed, with the client id and a "
-            "scope such as `system/*.rs`.",
+            "The hospital's FHIR server denied the connector access.",
+            "On that server, register the public key printed by `consilium gateway follow --new-key`, with "
+            "the client id and a scope such as `system/*.rs`.",
         ),
         "following.elsewhere": CatalogueEntry(
-            "The hospital's FHIR server sends us to a host that nobody named, and a token would go there.",
-            "If the host is the hospital's, name it in `hosts` of `[follow]`.",
+            "The hospital's FHIR server referred to a host that is not configured. The connector will not "
+            "send its token there.",
+            "If the host belongs to the hospital, add it to `hosts` in `[follow]`.",
         ),
         "following.many_gone": CatalogueEntry(
-            "A great part of what came from the hospital's FHIR server is there no more. Another database answers, "
-            "more likely than that somebody deleted all of it. Nothing was taken out.",
-            "Look at the server. If it was deleted indeed, run `consilium gateway follow` once with `--confirm-gone`.",
+            "A large share of the imported resources is missing from the hospital's FHIR server. The server "
+            "may be using the wrong database, so the connector has not withdrawn any records.",
+            "Check the server. If the resources really were deleted, run `consilium gateway follow` once "
+            "with `--confirm-gone`.",
         ),
         "following.undecided": CatalogueEntry(
-            "What came from the hospital's FHIR server is safe on this node's disk, and the ledger has not taken it in "
-            "time. Nothing is lost.",
-            "Put right what the message names; `consilium doctor` looks at the node and the network. Then run "
-            "`consilium gateway follow` again: it records what waits, and nothing twice.",
+            "The resources from the hospital's FHIR server are saved on this node, but the ledger did not "
+            "record them in time. Nothing is lost.",
+            "Fix the problem shown in the message; `consilium doctor` checks the node and the network. Then "
+            "run `consilium gateway follow` again. It records the pending resources without duplicates.",
         ),
         "following.unreachable": CatalogueEntry(
-            "The hospital's FHIR server does not answer, or fails.",
-            "Check the address and the network between. It is asked again by itself.",
+            "The hospital's FHIR server is unreachable or returned a server error.",
+            "Check the URL and the network connection. The connector retries automatically.",
         ),
         "following.unsuited": CatalogueEntry(
-            "The hospital's FHIR server cannot say what changed: it has neither `$export` nor searches, or speaks "
-            "another release of FHIR.",
-            "Follow another address of it, such as the one for R4, or import its exports: `consilium records import`.",
+            "The hospital's FHIR server cannot report changes: it supports neither `$export` nor search, or "
+            "it uses a FHIR release other than R4.",
+            "Use another base URL of the server, such as its R4 URL, or import its exports with `consilium "
+            "records import`.",
         ),
         "following.untrusted": CatalogueEntry(
-            "The certificate of the hospital's FHIR server is not one that this machine trusts.",
-            "Give the certificate of who signs the hospital's as `ca_file` in `[follow]`.",
+            "This machine does not trust the TLS certificate of the hospital's FHIR server.",
+            "Set `ca_file` in `[follow]` to the certificate of the hospital's certificate authority.",
         ),
         "following.unusable": CatalogueEntry(
-            "The file that says what came from the hospital's FHIR server cannot be read or written.",
-            "Check the disk. If the file is damaged, remove its folder: everything is read once more, and nothing is "
-            "recorded twice.",
+            "The FHIR connector's state database cannot be read or written.",
+            "Check the disk. If the file is damaged, delete its folder. The connector then reads everything "
+            "again, without creating duplicates.",
         ),
     },
     "HL7 v2 over MLLP": {
         "mllp.nobodys": CatalogueEntry(
-            "No number in PID-3 says whose the message is.",
-            "Send the patient's record number: without one, later messages could not be told to be the same patient's.",
+            "PID-3 contains no usable patient identifier.",
+            "Send the patient's medical record number in PID-3. It is needed to match later messages to the "
+            "same patient.",
         ),
         "mllp.not_framed": CatalogueEntry(
-            "What a sender sends does not begin as MLLP messages do, with the character VT (0x0b).",
-            "Set the sender to MLLP, also called LLP or LLTP.",
+            "The data does not start with the MLLP start character VT (0x0b).",
+            "Configure the sender to use MLLP, also called LLP or LLTP.",
         ),
         "mllp.not_production": CatalogueEntry(
-            "MSH-11 says that the message is for training or debugging.",
-            "Send P for real patients. Try messages out on a network of their own: `consilium demo` makes one.",
+            "MSH-11 marks the message as training or debugging data.",
+            "Set MSH-11 to P for real patients. Send test messages to a separate network, which `consilium "
+            "demo` can create.",
         ),
         "mllp.other_kind": CatalogueEntry(
-            "The message is none of those that are taken over MLLP: ADT, ORU, MDM and VXU.",
-            "Leave other messages out of this interface.",
+            "The message type is not supported. The MLLP listener accepts ADT, ORU, MDM and VXU.",
+            "Filter other message types out of this interface.",
         ),
         "mllp.other_version": CatalogueEntry(
-            "MSH-12 names no version 2 of HL7.",
+            "MSH-12 is not an HL7 version 2 number.",
             "Send version 2.1 to 2.9. HL7 version 3 is imported as C-CDA documents.",
         ),
         "mllp.too_large": CatalogueEntry(
-            "The message exceeds its limit, or never ends.",
-            "Send large files apart from the message. If it is not large, see whether the sender ends it (FS, 0x1c).",
+            "The message exceeds the size limit or has no end character.",
+            "Send large attachments separately. If the message is small, check that the sender ends it with "
+            "FS (0x1c).",
         ),
         "mllp.unfinished": CatalogueEntry(
-            "A message broke off before its end (FS), or took too long.",
-            "The sender sends it again. If it happens often, look at the network between the two.",
+            "The message was cut off before its end character (FS), or timed out.",
+            "Resend the message. If this happens often, check the network connection.",
         ),
         "mllp.unnumbered": CatalogueEntry(
-            "The message has no number (MSH-10), so that no answer could say which one it is for.",
-            "Set the sender to number its messages.",
+            "The message has no control ID (MSH-10), so it cannot be acknowledged.",
+            "Configure the sender to set a control ID in each message.",
         ),
         "mllp.unusable": CatalogueEntry(
-            "The file of what senders have said so far cannot be read or written.",
-            "Check `messages.sqlite` in the folder `gateway` of the node's data: its permissions, and the disk.",
+            "The MLLP listener's message database cannot be read or written.",
+            "Check the disk and the permissions of `gateway/messages.sqlite` in the node's data folder.",
         ),
     },
     "Searching a FHIR endpoint": {
         "search.bad_cursor": CatalogueEntry(
-            "The address of a next page belongs to somebody else or to an earlier run of the endpoint, or was changed.",
+            "The paging link was modified, belongs to another user, or was issued before the endpoint "
+            "restarted.",
             "Search again from the first page.",
         ),
         "search.bad_value": CatalogueEntry(
-            "A search parameter has a value that it cannot have.",
-            "Correct the value that the message names. A comma, a dollar sign or a bar that belongs to the value has a "
-            "backslash before it.",
+            "A search parameter has an invalid value.",
+            "Correct the value shown in the message. Escape a literal comma, dollar sign or vertical bar "
+            "with a backslash.",
         ),
         "search.no_patient": CatalogueEntry(
-            "The search names no patient, and you have no chart open.",
-            "Name the patient, as in `Observation?patient=[id]`; `Patient/$match` finds the id. A search looks into "
-            "charts, never into the whole network.",
+            "The search does not specify a patient, and you have no chart open.",
+            "Specify the patient, as in `Observation?patient=[id]`. `Patient/$match` finds the id. Searches "
+            "cover individual charts, never the whole network.",
         ),
         "search.over_limit": CatalogueEntry(
-            "The search has more parameters, values or steps than the endpoint takes, or would bring too much along.",
-            "Divide it into several searches. The message names the limit.",
+            "The search has too many parameters, values or chained steps, or would include too many "
+            "resources.",
+            "Split it into several searches. The message shows the limit.",
         ),
         "search.unknown_parameter": CatalogueEntry(
-            "The type of resource has no such search parameter.",
-            "`GET [base]/metadata` lists them. With the header `Prefer: handling=lenient`, unknown ones are ignored.",
+            "This resource type does not have that search parameter.",
+            "`GET [base]/metadata` lists the parameters. To ignore unknown ones, send the header `Prefer: "
+            "handling=lenient`.",
         ),
         "search.unsupported": CatalogueEntry(
-            "The search parameter has no such modifier here.",
-            "Leave the modifier out, and choose among what comes. With the header `Prefer: handling=lenient`, such "
-            "parameters are ignored.",
+            "This modifier is not supported for the search parameter.",
+            "Remove the modifier and filter the results in your client. To ignore such parameters, send the "
+            "header `Prefer: handling=lenient`.",
         ),
     },
     "Logins at a FHIR endpoint": {
         "smart.bad_client": CatalogueEntry(
-            "An application cannot be registered like this.",
-            "Correct what the message names. `consilium gateway clients add --help` has an example.",
+            "The SMART application's registration details are invalid.",
+            "Correct the value shown in the message. `consilium gateway clients add --help` has an example.",
         ),
         "smart.bad_keys": CatalogueEntry(
-            "What was given as the keys of an application or of a login is no set of public keys (JWKS).",
-            'Give `{"keys": […]}` with public keys alone: RSA for RS384, P-384 for ES384.',
+            "The keys of the application or identity provider are not a valid public JSON Web Key Set "
+            "(JWKS).",
+            'Provide `{"keys": […]}` with public keys only: RSA for RS384, or P-384 for ES384.',
         ),
         "smart.busy": CatalogueEntry(
-            "As many logins or applications as the endpoint has room for are at it.",
+            "The endpoint has reached its limit of concurrent logins or applications.",
             "Try again in a minute.",
         ),
         "smart.client_exists": CatalogueEntry(
-            "An application of this id is registered already.",
+            "An application with this client id is already registered.",
             "Remove it first, or choose another id.",
         ),
         "smart.demo_is_local": CatalogueEntry(
-            "The login without a password works on this computer alone, and others could reach it.",
-            "Name the institution's OpenID Connect provider as `issuer` in `[login]`, or listen on 127.0.0.1.",
+            "The passwordless demo login is for local use only, but the endpoint is reachable from other "
+            "computers.",
+            "Set `issuer` in `[login]` to the institution's OpenID Connect provider, or listen on 127.0.0.1.",
         ),
         "smart.login_failed": CatalogueEntry(
-            "The institution's login did not say who somebody is.",
-            "Log in again. If that fails too, compare `[login]` with what the provider has of this endpoint.",
+            "The institution's identity provider did not authenticate the user.",
+            "Log in again. If that fails, check that `[login]` matches this endpoint's registration at the "
+            "provider.",
         ),
         "smart.no_login": CatalogueEntry(
-            "The endpoint knows no login for people.",
-            "Name the institution's OpenID Connect provider as `issuer` in `[login]`.",
+            "No identity provider is configured for staff logins.",
+            "Set `issuer` in `[login]` to the institution's OpenID Connect provider.",
         ),
         "smart.store_unusable": CatalogueEntry(
-            "The file with the logins cannot be read or written.",
-            "Look at the file that the message names: it needs room on the disk, and belongs to the node's user. "
-            "Without it everybody logs in again, and staff is named anew.",
+            "The login database cannot be read or written.",
+            "Check that the disk has free space and that the node's user owns the file. If you delete the "
+            "file, staff must be added again and all users must log in again.",
         ),
         "smart.unknown_client": CatalogueEntry(
-            "No application of this id is registered.",
-            "`consilium gateway clients list` shows those that are.",
+            "No application with this client id is registered.",
+            "List the registered applications with `consilium gateway clients list`.",
         ),
         "smart.unknown_person": CatalogueEntry(
-            "The login knows this person, but the endpoint does not know which practitioner they are.",
-            "The operator says so with `consilium gateway staff add`, or lets the endpoint enrol staff: `enrols_staff` "
-            "in `[login]`.",
+            "The user logged in, but their account is not linked to a practitioner.",
+            "Ask the operator to link it with `consilium gateway staff add`, or to enable automatic "
+            "enrolment with `enrols_staff` in `[login]`.",
         ),
         "smart.unreachable": CatalogueEntry(
-            "An address of the institution's login, or of an application's keys, does not answer as it should.",
-            "Open the address that the message names from this computer. Correct it in `[login]`, or register the "
-            "application anew.",
+            "The identity provider or an application's JWKS URL is unreachable or returned an invalid "
+            "response.",
+            "Test the URL from this computer. Correct it in `[login]`, or register the application again.",
         ),
     },
 }

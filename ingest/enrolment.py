@@ -1,6 +1,6 @@
-"""Opening a patient's account as an import needs it: enrolled, with custodians who get the envelopes and their shares.
+"""Enrol a patient for an import, and check that the custodians can receive envelopes and key shares.
 
-`consilium records import` and programs (`ingest.importer`) both come this way.
+Both `consilium records import` and `ingest.importer` use this module.
 """
 
 from __future__ import annotations
@@ -20,23 +20,30 @@ from consilium.ledger.errors import Refused
 async def admit(
     session: Session, patient: Wallet, others: Mapping[bytes, RpcClient]
 ) -> dict[bytes, RpcClient]:
-    """Enrol a patient who is new, as the session's institution. Returns those of the `others`, further custodians by
-    institution, to whom `records.open_compartments` gives shares.
+    """Enrol a new patient as the session's institution.
 
-    Raises Refused as `require_custody` for a patient who has compartments, and as `records.enrol`.
+    Returns:
+        The custodians from `others` to which `records.open_compartments` should give key shares.
+
+    Raises:
+        Refused: As `require_custody` for an existing patient, and as `records.enrol`.
     """
     if await session.state(records.PATIENTS, patient.identity) is not None:
         await require_custody(session, patient.identity)
         return dict(others)
     await recording.enrol(session, "patient", patient)
     settled = await session.state(settings.SETTINGS) or settings.DEFAULTS
-    # One more than it takes, so that one may be missing: each further one is one more that could be asked.
+    # Use one custodian more than the threshold, to tolerate one outage. Each extra custodian adds exposure.
     return dict(list(others.items())[: settled.sensitive_threshold_min])
 
 
 async def require_custody(session: Session, patient: bytes) -> None:
-    """The envelopes must come to the custodians: from here where this is one, or where a validator's node fetches them
-    from this institution's. Raises Refused `records.other_custodian`."""
+    """Check that envelopes can reach the patient's custodians: this institution must be a custodian or run a
+    validator.
+
+    Raises:
+        Refused: `records.other_custodian`.
+    """
     _, _, epoch = await recording.general_compartment(session, patient)
     validators = {str(one["institution"]) for one in (await session.rpc.status())["validators"]}
     if session.identity not in epoch.custodians and session.identity.hex() not in validators:
@@ -45,7 +52,7 @@ async def require_custody(session: Session, patient: bytes) -> None:
 
 
 async def unserved(session: Session, imported: Imported, others: Collection[bytes]) -> tuple[bytes, ...]:
-    """The custodians of what was imported that have no share yet, where too few were at hand for all of it to open."""
+    """Return the custodians without a key share, for imported compartments that cannot yet reach their threshold."""
     served = {session.identity, *others}
     lacking: dict[bytes, None] = {}
     for compartment in dict.fromkeys(imported.compartments):

@@ -7,93 +7,103 @@ from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 AREAS: Final = {
     "Importing and recording": {
         "bundle.another_patient": CatalogueEntry(
-            "A resource, or a whole file, is about another patient than the bundle or the wallet that it came with.",
-            "Import each patient's records in a bundle of their own, with their own wallet. If it is the same person, "
-            "the message says how to confirm that.",
+            "A resource or file belongs to a different patient than the bundle or wallet that it was "
+            "imported with.",
+            "Import each patient's records in a separate bundle, with that patient's wallet. If it is the "
+            "same person, the message explains how to confirm that.",
         ),
         "bundle.bad_message": CatalogueEntry(
-            "An HL7 v2 message is cut off or damaged, or a clinical document has something that cannot be converted.",
-            "Export it again. `--partial` takes the file's other messages.",
+            "An HL7 v2 message is truncated or damaged, or part of a clinical document cannot be converted.",
+            "Export it again, or use `--partial` to import the file's other messages.",
         ),
         "bundle.condition_failed": CatalogueEntry(
-            "An entry of the transaction asks to be recorded only if something holds (`ifMatch`, `ifNoneExist`, or an "
-            "update by identifier). That does not hold, or a program asks that does not know what was recorded before.",
-            "Fetch the newest version from the system that sent the file, and export it again. `consilium records "
-            "import` knows what the institution recorded.",
+            "The condition of a transaction entry (`ifMatch`, `ifNoneExist` or an update by identifier) is "
+            "not met, or cannot be checked without the import journal.",
+            "Export the latest version from the source system. Use `consilium records import`, which can "
+            "check conditions against the institution's earlier imports.",
         ),
         "bundle.dangling_reference": CatalogueEntry(
-            "A reference leads to no entry of the bundle and to no contained resource.",
+            "A reference does not resolve to a bundle entry or a contained resource.",
             "Add the entry with that fullUrl, or correct the reference that the message names.",
         ),
         "bundle.invalid_resource": CatalogueEntry(
             "A resource in the bundle is not valid FHIR R4.",
-            "Correct the element that the message names, or leave such records out with `records import --partial`.",
+            "Correct the element shown in the message, or skip invalid records with `records import "
+            "--partial`.",
         ),
         "bundle.malformed": CatalogueEntry(
-            "The bundle around the resources breaks a rule of FHIR R4 transactions.",
+            "The Bundle is not a valid FHIR R4 transaction.",
             "Correct the entry that the message names: each needs a request (POST or PUT), a resource and its own "
             "fullUrl.",
         ),
         "bundle.no_patient": CatalogueEntry(
-            "No Patient resource comes with the records, so nothing says whose they are.",
-            "Export them with their patient, or say whose they are, with `--patient ID` or `--patient-wallet FILE`.",
+            "The file has no Patient resource, so the patient cannot be identified.",
+            "Include the Patient in the export, or specify the patient with `--patient ID` or "
+            "`--patient-wallet FILE`.",
         ),
         "bundle.not_bundle": CatalogueEntry(
             "The file is JSON, but neither a FHIR Bundle nor a resource.",
             "Import FHIR R4: a Bundle, a resource, or NDJSON of them.",
         ),
         "bundle.not_fhir": CatalogueEntry(
-            "The file is no health record in a form that is known.",
-            "Import FHIR R4: as JSON, NDJSON or XML.",
+            "The file is not in a recognised health record format.",
+            "Import FHIR R4 as JSON, NDJSON or XML.",
         ),
         "bundle.not_transaction": CatalogueEntry(
-            "The bundle is of a type that holds no chart, such as a history; or a program asked for a transaction.",
-            "Export the chart as it is today: as a transaction, searchset, document, collection or batch.",
+            "This Bundle type, such as history, does not hold a chart, or the caller required a transaction "
+            "Bundle.",
+            "Export the current chart as a transaction, searchset, document, collection or batch Bundle.",
         ),
         "bundle.other_format": CatalogueEntry(
-            "The file is no FHIR. The message says what it is.",
-            "Export the chart as FHIR R4, or as the message says.",
+            "The file is in a recognised format that cannot be imported. The message names the format.",
+            "Export the chart as FHIR R4, or in the format that the message suggests.",
         ),
         "bundle.other_release": CatalogueEntry(
-            "The file is of another release of FHIR than R4, and would be misread.",
-            "Ask the system for FHIR R4 (4.0.1): most have an address or a setting for each release.",
+            "The file uses a FHIR release other than R4 and could be misread.",
+            "Export it as FHIR R4 (4.0.1). Most systems have a URL or setting for each release.",
         ),
         "bundle.person_differs": CatalogueEntry(
-            "A file has the record number of a patient who is known here, but birth date, sex or name are another's.",
-            "Look at the chart. Import the file by itself: with `--confirm-person REASON` if it is the same person, "
-            "else with `--patient ID` or `--patient new`.",
+            "The file's medical record number belongs to a known patient, but the birth date, sex or name "
+            "does not match.",
+            "Check the chart, then import the file separately. Use `--confirm-person REASON` if it is the "
+            "same person, and otherwise `--patient ID` or `--patient new`.",
         ),
         "bundle.person_unclear": CatalogueEntry(
-            "Nothing in a file says for sure to which account its patient belongs.",
-            "Import the file by itself, and say whose it is as the message tells.",
+            "The file's patient cannot be matched to an account with certainty.",
+            "Import the file separately and specify the patient as the message describes.",
         ),
         "bundle.several_patients": CatalogueEntry(
-            "The records are about several patients, where one was expected.",
-            "Let `records import --patients DIR` give each their own account, or export each patient by themselves.",
+            "The records belong to several patients, but only one was expected.",
+            "Use `records import --patients DIR` to give each patient an account, or export each patient "
+            "separately.",
         ),
         "bundle.unreadable": CatalogueEntry(
-            "The bundle's file does not exist, is not a regular file, or may not be read.",
+            "The file does not exist, is not a regular file, or is not readable.",
             "Check the path and the file's permissions.",
         ),
         "classification.bad_table": CatalogueEntry(
-            "A table of classification is not JSON of the right shape and version, or names an unknown class.",
+            "A classification table is not valid JSON, has the wrong structure or version, or names an "
+            "unknown sensitivity category.",
             "Correct the document that the message names; docs/concepts/classification.md describes its shape.",
         ),
         "receiving.unknown_patient": CatalogueEntry(
-            "The records are about a patient of whom nothing has come here.",
-            "Send the Patient first, or with them. If nobody new is taken in, `[intake] patients_folder` is empty.",
+            "The records refer to a patient whom this node has not received.",
+            "Send the Patient resource before or with the records. If no new patient is accepted, check "
+            "that `[intake] patients_folder` is set.",
         ),
         "records.imported_before": CatalogueEntry(
-            "This institution has imported the same file before, and its records are on the ledger.",
-            "Nothing to do. To have every record a second time nevertheless, say `--again`.",
+            "This institution has already imported this file, and its records are on the ledger.",
+            "No action is needed. To import every record a second time, use `--again`.",
         ),
         "records.journal_unusable": CatalogueEntry(
-            "The institution's journal of imports, beside its node's keys, cannot be read or written.",
-            "Check the file, its permissions and the free space. Without it, nobody knows what was imported.",
+            "The institution's import journal, in the folder with the node's keys, cannot be read or "
+            "written.",
+            "Check the file, its permissions and the free disk space. The journal is the only record of "
+            "which files were imported.",
         ),
         "records.other_custodian": CatalogueEntry(
-            "Another institution keeps the patient's compartments, and this one runs no validator's node from which "
-            "the custodian could fetch the envelopes.",
+            "Another institution is the patient's custodian. It cannot fetch the encrypted records from "
+            "here, because this institution does not run a validator.",
             "Import at a node of the custodian that the message names, or of an institution with a validator.",
         ),
     },

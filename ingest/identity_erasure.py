@@ -1,11 +1,10 @@
-"""Who is who, destroyed: what an institution keeps of which person an account on the ledger is.
+"""Erase the institution's local mapping from a ledger account to a person.
 
-The ledger knows pseudonyms. What ties one to a person here is the journal of imports and, while the institution manages
-the account, a wallet in its folder, named by the person's key. When both are gone, nothing of the project's on this
-machine says whose the pseudonym was; its log on the ledger is then nobody's, as far as this institution goes.
+The ledger holds only pseudonyms. The import journal and, for a managed account, the wallet file link a pseudonym to a
+person. Once both are gone, Consilium's files on this machine no longer identify the account's owner.
 
-Files are removed and written anew, as everywhere here: what a disk, a snapshot or a backup still has is for whoever
-keeps these. docs/concepts/erasure.md says what an operator does about them.
+Files are deleted or rewritten normally. The operator must deal with copies in free disk blocks, snapshots and backups
+(see docs/concepts/erasure.md).
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from consilium.ledger.errors import Refused
 
 @dataclass(frozen=True, slots=True)
 class Destroyed:
-    """What was there, and is not any more: the note of the person, notes of imports, the wallet's file."""
+    """What was erased: the journal's person entry, the number of import entries, and the wallet file."""
 
     person: bool
     imports: int
@@ -29,17 +28,18 @@ class Destroyed:
 
 
 def destroy_mapping(folder: Path, identity: bytes, *wallets: Path) -> Destroyed:
-    """Destroy what a node's folder, and the folders of patients' wallets, say of whose an account (16 bytes) is.
+    """Erase an account's (16 bytes) mapping from the node's journal and the wallet folders. Safe to repeat after a
+    crash.
 
-    Doing it again finds nothing, and after a crash what is left. Raises Refused `records.journal_unusable`,
-    `wallet.unwritable`.
+    Raises:
+        Refused: `records.journal_unusable` or `wallet.unwritable`.
     """
     path = folder / JOURNAL_FILE
     if not path.exists():
         return Destroyed(person=False, imports=0, wallet=None)
     journal = IntakeJournal(path)
     person = journal.person(identity)
-    # The wallet first: only the journal knows the name of its file.
+    # Delete the wallet first, because its file name comes from the journal.
     removed = [] if person is None else [_remove(wallet_path(one, person)) for one in wallets]
     wallet = next(filter(None, removed), None)
     return Destroyed(person is not None, journal.forget(identity), wallet)

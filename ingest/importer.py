@@ -1,10 +1,9 @@
-"""FHIR into its patient's chart, in one call: checked, classified, sealed, recorded.
+"""Validate, classify, encrypt and record one patient's FHIR data in a single call.
 
     done = await import_bundle(hospital, ada, Path("ada.json").read_bytes(), custodians, save=keep)
 
-It is for programs that know whose the records are and hold the patient's wallet, and does what the command
-`consilium records import` does for a file of that patient: `ingest.enrolment` is the way of both. The command also
-finds out whose each file is, and takes none twice.
+This API is for programs that know the patient and hold their wallet. Unlike `consilium records import`, it does not
+match patients or detect repeated imports. Both enrol patients through `ingest.enrolment`.
 """
 
 from __future__ import annotations
@@ -34,11 +33,14 @@ from consilium.ledger.errors import Refused
 
 @dataclass(frozen=True, slots=True)
 class Recorded(Imported):
-    """What an import did. `classes` are those of each record, as `contracts.kernel.classes` names them by code.
+    """The result of an import.
 
-    `unserved` are custodians who have no share yet: until they get theirs (`records.deliver_shares`), sensitive records
-    do not open. `left_out` lists what had faults, and was not recorded. `sensitive` has the classes of what later
-    records may refer to: an import takes it as `earlier`.
+    Attributes:
+        classes: Each record's sensitivity categories, as `contracts.kernel.classes` codes.
+        unserved: Custodians without a key share. Sensitive records are unreadable until `records.deliver_shares`
+            runs.
+        left_out: The invalid entries that were skipped.
+        sensitive: The categories of referenceable records. Pass it to the next import as `earlier`.
     """
 
     classes: tuple[tuple[int, ...], ...] = ()
@@ -58,19 +60,27 @@ async def import_bundle(
     classification: bytes | None = None,
     earlier: Mapping[str, tuple[int, ...]] | None = None,
 ) -> Recorded:
-    """Record FHIR about one patient, sensitive or not, as the session's institution: a Bundle, a resource or NDJSON.
+    """Import one patient's FHIR data as the session's institution.
 
-    A patient whom the network does not know yet is enrolled, and gets a compartment for each class of records. Their
-    secrets come into the wallet, so `save` must keep the one that it is given, durably: no later import needs it.
-    The custodians of a new patient's sensitive records get their key shares through the session's node, and fetch the
-    envelopes from it within seconds. `custodians` names their nodes instead; those whose token is known get the
-    envelopes at once.
+    A new patient is enrolled and gets a compartment for each sensitivity category.
 
-    With `partial`, what has faults is left out. `classification` is the institution's own addition to the classes, the
-    content of its `classification_file`; `earlier` is `sensitive` of earlier imports for the patient.
+    Args:
+        session: The institution's session.
+        patient: The patient's wallet.
+        bundle: A Bundle, a single resource or NDJSON.
+        custodians: The custodians' nodes; those with a token get envelopes immediately. By default, custodians get
+            key shares through the session's node and fetch the envelopes from it within seconds.
+        save: Must durably store the wallet with its new compartment secrets. Needed only for a new patient.
+        partial: Skip invalid entries instead of failing.
+        classification: The contents of the institution's `classification_file`.
+        earlier: `sensitive` from the patient's earlier imports.
 
-    Raises Refused: `bundle.*`, `classification.bad_table` before anything is recorded, `records.unknown_compartment`
-    for a new patient without `save`, `records.other_custodian`, and the ledger's codes.
+    Returns:
+        The recorded entries and their categories.
+
+    Raises:
+        Refused: `bundle.*` or `classification.bad_table` before anything is recorded, `records.unknown_compartment`
+            for a new patient without `save`, `records.other_custodian`, or a ledger error.
     """
     table = network_table() if classification is None else extended_table(classification)
     left_out = Problems()
@@ -78,7 +88,10 @@ async def import_bundle(
     prepared, sensitive = await _prepared(session, parsed, table, earlier)
     owner = Session(session.rpc, session.genesis, patient, clock_ms=lambda: session.clock_ms)
     if save is None and await session.state(charts.PATIENTS, patient.identity) is None:
-        told = f"patient {patient.identity.hex()} has none yet, and their secrets need `save`"
+        told = (
+            f"patient {patient.identity.hex()} has no compartments yet: pass `save` to store their new "
+            "secrets"
+        )
         raise Refused("records.unknown_compartment", told)
     others = await _institutions(session, custodians)
     await _opened(session, owner, save or _keep_nothing, others)
@@ -102,8 +115,10 @@ async def import_bundle(
 async def open_chart(
     session: Session, patient: Session, save: Callable[[Wallet], None], custodians: Sequence[RpcClient] = ()
 ) -> Wallet:
-    """Enrol a patient, as the session's institution, with a compartment for each class of records. The arguments are
-    those of `import_bundle`; returns the wallet as `save` got it."""
+    """Enrol a patient as the session's institution, with a compartment for each sensitivity category.
+
+    `save` and `custodians` are as for `import_bundle`. Returns the wallet that was passed to `save`.
+    """
     return await _opened(session, patient, save, await _institutions(session, custodians))
 
 
@@ -115,7 +130,7 @@ async def _opened(
 
 
 def _keep_nothing(_: Wallet) -> None:
-    """A patient who has compartments gets no new secrets."""
+    """Do nothing. An existing patient gets no new secrets to save."""
 
 
 async def _institutions(session: Session, custodians: Sequence[RpcClient]) -> dict[bytes, RpcClient]:
@@ -134,7 +149,10 @@ async def _institutions(session: Session, custodians: Sequence[RpcClient]) -> di
 async def _prepared(
     session: Session, parsed: Bundle, table: Table, earlier: Mapping[str, tuple[int, ...]] | None
 ) -> tuple[Prepared, dict[str, tuple[int, ...]]]:
-    """Classifying is heavy: in a thread. Returns the classes of what later records may refer to, too."""
+    """Classify the bundle in a worker thread.
+
+    Also return the categories of the records that later ones may reference.
+    """
     author = await Programs(session).author_of(parsed)
 
     def classify() -> tuple[Prepared, dict[str, tuple[int, ...]]]:

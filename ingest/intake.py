@@ -1,7 +1,7 @@
-"""An institution's intake: checked records from files to the ledger, and the accounts of their patients.
+"""Import validated files to the ledger, and manage the patients' wallets.
 
-`ingest.readers.input_files` reads and checks all files before the first is imported, so that one bad file leaves
-nothing half done. Sealing and submitting is `client.operations.records.records`'s.
+`ingest.readers.input_files` validates all files first, so that one bad file cannot leave an import half done.
+`client.operations.records.records` encrypts and submits the records.
 """
 
 from __future__ import annotations
@@ -46,23 +46,23 @@ from consilium.runtime import files
 PASSPHRASE_FILE: Final = "passphrase"
 PASSPHRASE_BYTES: Final = 32
 KEY_DIGITS: Final = 16
-"""Of a patient's key, in the name of the wallet."""
+"""How many digits of the patient key appear in a wallet's file name."""
 OPENED_MAX: Final = 1_000
-"""So many wallets stay open during an import."""
+"""The maximum number of decrypted wallets cached during an import."""
 
 
 class Checked(Document, Protocol):
-    """Checked records of one patient."""
+    """One patient's validated records."""
 
     @property
     def path(self) -> Path:
-        """The file that they came in."""
+        """The source file."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class BundleFile:
-    """A checked bundle and where it came from."""
+    """A validated bundle and its source file."""
 
     path: Path
     bundle: Bundle
@@ -71,13 +71,18 @@ class BundleFile:
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """A file that was imported. `sensitive` counts its records that are of other classes than the general one,
-    `unserved` are the custodians of these that no client was given for: they have no share from this import. `notes`
-    say what a person should look at: whose the file is was decided, and something about it is odd. `found_by` are the
-    kinds of official numbers that the patient was registered under, `wallet` is the file of the wallet that the
-    institution keeps for the patient. `known` counts the file's records that were recorded before, and are left out;
-    `corrected` those that took the place of an earlier version. `same` has what those were recorded as that came with
-    an id and were known, or were older than what is."""
+    """The result of importing one file.
+
+    Attributes:
+        sensitive: The number of records outside the general category.
+        unserved: The custodians of those records that received no key share from this import.
+        notes: Warnings for the operator, for example about an uncertain patient match.
+        found_by: The national identifier schemes under which the patient was registered.
+        known: The number of records skipped as duplicates.
+        corrected: The number of records that replaced an earlier version.
+        wallet: The wallet file that the institution holds for the patient.
+        same: The existing record for each entry with an id that was a duplicate or an outdated version.
+    """
 
     path: Path
     imported: Imported
@@ -92,43 +97,45 @@ class Taken:
 
 
 class Accounts(Protocol):
-    """Where the wallets of patients are kept while their institution manages them."""
+    """Storage for the wallets of patients whose accounts the institution manages."""
 
     def patient(self, key: PatientKey) -> Wallet:
-        """The wallet of the patient that bundles with this key are about; made where there is none."""
+        """Return the wallet for a patient key, creating it if necessary."""
         ...
 
     def known(self, key: PatientKey) -> bytes | None:
-        """The identity (16 bytes) of that wallet, or None where there is none yet. Makes nothing."""
+        """Return the identity (16 bytes) of the patient's wallet, or None if it does not exist yet."""
         ...
 
     def save(self, key: PatientKey, wallet: Wallet) -> None:
-        """Keep a changed wallet."""
+        """Store an updated wallet."""
         ...
 
 
 class _OpenWallets:
-    """Opening takes a tenth of a second by design, and an import asks for each wallet several times."""
+    """A cache of decrypted wallets.
+
+    Decryption deliberately takes 0.1 s, and an import needs each wallet several times.
+    """
 
     def __init__(self, passphrase: str) -> None:
         self._passphrase = passphrase
         self._opened = lru_cache(OPENED_MAX)(lambda path, mark: wallets.load(path, passphrase))
 
     def at(self, path: Path) -> Wallet:
-        """The wallet as its file has it now. Raises Refused `wallet.*`."""
+        """Return the wallet, reloading it if its file has changed. Raises Refused `wallet.*`."""
         try:
             mark = files.mark(path)
-        except OSError:  # opening says why
+        except OSError:  # Loading the wallet raises the proper error.
             return wallets.load(path, self._passphrase)
         return self._opened(path, mark)
 
 
 class FolderAccounts:
-    """A folder with a wallet for each patient. A name begins with the account's id, as commands show it, and ends with
-    digits of the patient's opaque key; the released program (499cb9f) named wallets by the whole key alone.
+    """A folder with one wallet per patient, all under one passphrase.
 
-    All have one passphrase. The institution keeps the folder as it keeps its charts: file names can be guessed back to
-    medical record numbers by whoever has both.
+    A file name is the account id followed by digits of the patient key. Release 499cb9f used the whole key instead.
+    Protect the folder like the charts: anyone with both can match file names to medical record numbers.
     """
 
     def __init__(self, folder: Path, passphrase: str, cost: wallets.Cost = wallets.STANDARD) -> None:
@@ -140,7 +147,10 @@ class FolderAccounts:
 
     @classmethod
     def open(cls, folder: Path, passphrase: str | None) -> FolderAccounts:
-        """Open or make the folder. Without a passphrase, a random one is made and kept in its file `passphrase`."""
+        """Open or create the folder.
+
+        If `passphrase` is None, use a random one stored in the folder's `passphrase` file.
+        """
         if passphrase is not None:
             wallets.require_passphrase(passphrase, f"wallets in {folder}")
         try:
@@ -156,8 +166,8 @@ class FolderAccounts:
         return cls(folder, kept, LOCAL_COST if _is_random(kept) else wallets.STANDARD)
 
     def patient(self, key: PatientKey) -> Wallet:
-        """The patient's wallet; made where there is none. Raises Refused `wallet.*`."""
-        with files.alone(self._folder):  # two imports at a time make one wallet
+        """Return the patient's wallet, creating it if necessary. Raises Refused `wallet.*`."""
+        with files.alone(self._folder):  # Concurrent imports must not create two wallets.
             path = self.path(key)
             if path.exists():
                 return self._opened.at(path)
@@ -167,36 +177,36 @@ class FolderAccounts:
             return wallet
 
     def known(self, key: PatientKey) -> bytes | None:
-        """The identity of the patient's wallet, if there is one."""
+        """Return the identity of the patient's wallet, or None if it does not exist."""
         return self.patient(key).identity if self.path(key).exists() else None
 
     def save(self, key: PatientKey, wallet: Wallet) -> None:
-        """Replace the patient's wallet by a later state of it."""
+        """Overwrite the patient's wallet file."""
         wallets.save(wallet, self.path(key), self._passphrase, self._cost, replace=True)
 
     def path(self, key: PatientKey) -> Path:
-        """The file of a patient's wallet."""
+        """Return the path of the patient's wallet."""
         return self._only or wallet_path(self._folder, key)
 
     def at(self, path: Path) -> FolderAccounts:
-        """The one account whose wallet is this file of the folder, whatever its patient is known by."""
+        """Return a view of the folder that uses this wallet file for every patient key."""
         found = copy.copy(self)
         found._only = path
         return found
 
 
 def _is_random(passphrase: str) -> bool:
-    """Whether it looks as those do that are made here. Somebody may have put one of their own into the file."""
+    """Return whether a passphrase looks generated. An operator may have put their own into the file."""
     return len(passphrase) == 2 * PASSPHRASE_BYTES and not passphrase.strip(string.hexdigits)
 
 
 def wallet_path(folder: Path, key: PatientKey) -> Path:
-    """The file of a patient's wallet in the folder of an institution's patients; none is there where there is none."""
+    """Return the path of a patient's wallet in a folder. The file may not exist."""
     return next(folder.glob(f"*-{key[:KEY_DIGITS]}.wallet"), folder / f"{key}.wallet")
 
 
 class SingleAccount:
-    """One patient's own wallet. Whether a file is this patient's is for `Whose` to say, with `identity` as its word."""
+    """A single patient's own wallet. `Whose` checks each file against its `identity`."""
 
     def __init__(self, path: Path, passphrase: str) -> None:
         self._path = path
@@ -205,27 +215,26 @@ class SingleAccount:
         self.identity = self._opened.at(path).identity
 
     def patient(self, key: PatientKey) -> Wallet:
-        """The wallet."""
+        """Return the wallet, whatever the key."""
         return self._opened.at(self._path)
 
     def known(self, key: PatientKey) -> bytes | None:
-        """The identity of the wallet."""
+        """Return the wallet's identity."""
         return self.identity
 
     def save(self, key: PatientKey, wallet: Wallet) -> None:
-        """Replace the wallet by a later state of it."""
+        """Overwrite the wallet file."""
         wallets.save(wallet, self._path, self._passphrase, replace=True)
 
 
 class AccountElsewhere:
-    """An account of which only the id is known here, as a laboratory has it, or a hospital that was shown a card:
-    records are delivered to it, and nobody's wallet is needed."""
+    """An account known only by its id, for example to a laboratory. Records are delivered to it without a wallet."""
 
     def __init__(self, identity: bytes) -> None:
         self.identity = identity
 
     def known(self, key: PatientKey) -> bytes | None:
-        """The identity: somebody said that the files are this patient's."""
+        """Return the identity that the operator specified."""
         return self.identity
 
 
@@ -251,16 +260,16 @@ class _BundleOutbox(NamedTuple):
 
 
 class Intake:
-    """Imports checked bundles as one institution, by way of its own node.
+    """Imports validated bundles as one institution, through its own node.
 
-    `others` are clients of further custodians' nodes, by institution: a new patient's sensitive compartments are given
-    to them, in this order, and they get their shares. `vaults` are those of them that take envelopes from here at
-    once; the rest fetch theirs from the institution's node.
-
-    `systems` are those of the institution's record numbers, where its configuration names them; `word` is what somebody
-    says of whose the files are. `table` is the one by which the institution classifies; without it, the network's.
-    `recorder` is a session of a practitioner who records for the institution, with a key of their own. `welcomed` has
-    patients whose accounts are known to be in order, for who imports for them again and again.
+    Args:
+        others: Further custodians' nodes by institution, in order of preference for a new patient's key shares.
+        vaults: The custodians that receive envelopes immediately. The rest fetch them from this node.
+        systems: The identifier systems of the institution's medical record numbers, if configured.
+        word: The operator's statement of which patient the files belong to.
+        table: The classification table. Defaults to the network's.
+        recorder: The session of a practitioner who signs the records on the institution's behalf.
+        welcomed: A cache of patients whose accounts are already set up, for long-running importers.
     """
 
     def __init__(
@@ -293,23 +302,28 @@ class Intake:
         self._recognising = Recognising(self._session, journal)
 
     async def require_importable(self, file: Checked, *, again: bool = False) -> None:
-        """Raises Refused where the file was imported, unless `again`, or it is not clear whose it is.
+        """Raise Refused if the file's patient is uncertain, or if the file was already imported and `again` is not
+        set.
 
-        Asked for all files of a run before the first is taken, it compares them with each other too.
+        Calling this for all files before importing any also checks the files against each other.
         """
         if self._whose.named:
-            # Somebody took the wrong wallet: that is worth more than that the file is known.
+            # Report a wrong wallet first, because it matters more than a duplicate file.
             await asyncio.to_thread(self._whose.owner, file)
         if not again:
             await self.require_new(file)
         await asyncio.to_thread(self._whose.owner, file)
 
     async def require_new(self, file: Checked) -> None:
-        """Raises Refused `records.imported_before` where the file's records are on the chain already, and as
-        `Outbox.resume` where that cannot be known yet."""
+        """Check that the file has not been imported.
+
+        Raises:
+            Refused: `records.imported_before`, or as `Outbox.resume` if an earlier import's outcome is still
+                unknown.
+        """
         for noted in await asyncio.to_thread(self._journal.imports, file.sha256):
             if not noted.done:
-                # That run ended before it knew. The chain knows.
+                # That import stopped before learning its outcome, so check the ledger.
                 if not await self._is_complete(noted.bundle) and not await self._resumed(
                     noted.bundle, noted.closing
                 ):
@@ -329,7 +343,7 @@ class Intake:
         except Refused as refusal:
             if not refusal.code.startswith("chain."):
                 raise
-        # The transaction can no longer execute, and this node lacks the blocks of that time. State has the answer.
+        # The transaction has expired and this node lacks the blocks of that time, so check the state.
         return await self._is_complete(bundle)
 
     async def _is_complete(self, bundle: bytes) -> bool:
@@ -346,13 +360,14 @@ class Intake:
         again: bool = False,
         keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]] | None = None,
     ) -> Taken:
-        """Enrol the bundle's patient if need be, open the compartments, classify, seal and anchor every entry that was
-        not recorded before; with `again` all of them. New versions take the place of old ones. `keep_same` is awaited
-        with `Taken.same` before a record leaves, for whoever needs that after a crash.
+        """Import a file: enrol its patient if necessary, then classify, encrypt and anchor its new records.
 
-        Raises Refused: the ledger's codes, `records.other_custodian`, and as `Whose.owner`. Taking a file again
-        after a failure anchors it as a new bundle; what the failure left behind is named by nothing. Whether the
-        failed one became whole, `require_new` tells.
+        New versions replace old ones, and `again` also imports duplicates. `keep_same` is awaited with `Taken.same`
+        before any record is sent, so that the caller can persist it. A retry after a failure creates a new bundle
+        and leaves the partial one unreferenced. `require_new` reports whether the failed import completed.
+
+        Raises:
+            Refused: `records.other_custodian`, a ledger error, or as `Whose.owner`.
         """
         owner = await asyncio.to_thread(self._whose.owner, file)
         key = owner.known.person
@@ -413,8 +428,8 @@ class Intake:
         corrected = await self._recognising.correct(patient)
         if found.corrected and not corrected:
             notes += (
-                f"new versions of earlier records: {len(found.corrected)}. Both stand until the network runs version 4 "
-                "of the shared rules, and this patient's next import",
+                f"new versions of earlier records: {len(found.corrected)}. Both versions stay visible until "
+                "the network runs protocol version 4 and this patient is imported again",
             )
         unserved = () if wallet is None else await enrolment.unserved(self._session, imported, self._others)
         kept = self._accounts.path(key) if isinstance(self._accounts, FolderAccounts) else None
@@ -431,17 +446,19 @@ class Intake:
         )
 
     async def correct(self, patient: bytes) -> int:
-        """Have the new versions of an import that was cut off take the place of old ones. Returns how many."""
+        """Apply the version replacements that an interrupted import left pending, and return their number."""
         return await self._recognising.correct(patient)
 
     async def _nothing(self, patient: bytes) -> Imported:
-        """An import of a file of which all was recorded before."""
+        """Return an empty result for a file that contained only duplicates."""
         general, _, _ = await recording.general_compartment(self._session, patient)
         height = int((await self._rpc.status())["height"])
         return Imported(patient, general, b"", (), (), (), height)
 
     async def _welcome(self, patient: Wallet, file: Checked, key: PatientKey) -> ClassMap:
-        """Open the patient's account if need be, and have the patient ask for what comes. Returns the class map."""
+        """Set up the patient's account if necessary, authorise this institution to record, and return the category
+        map.
+        """
         if self._welcomed is not None and patient.identity in self._welcomed:
             return self._welcomed[patient.identity]
         patient = await self._admit(patient, file, key)
@@ -452,24 +469,25 @@ class Intake:
         return class_map
 
     async def _delivery_notes(self, patient: bytes, payloads: Sequence[Payload]) -> tuple[str, ...]:
-        """How readers will see what comes without the patient's wallet, where that may surprise."""
+        """Return warnings about how records imported without the patient's wallet will appear to readers."""
         notes = []
         if await writing.lacks_reason(self._session, self._session.identity, patient):
             notes.append(
-                "this institution has no reason to record for the patient, so readers see it last, as not confirmed, "
-                "until the patient confirms it. Before the next file, the patient or who treats the patient can give a "
-                f"reason: `consilium records order --patient {patient.hex()} --author {self._session.identity.hex()} "
-                "--until 30d`"
+                "this institution has no order or other basis to record for the patient, so readers see "
+                "these records last, marked as not confirmed, until the patient confirms them. Before the "
+                "next import, the patient or a treating clinician can run `consilium records order "
+                f"--patient {patient.hex()} --author {self._session.identity.hex()} --until 30d`"
             )
         if sensitive := _sensitive(payloads):
             notes.append(
-                f"sensitive records: {sensitive}. Others than the patient read them only with a permit for every "
-                "sensitive class, until `consilium records move` gives them their own, with the patient's wallet"
+                f"sensitive records: {sensitive}. Readers other than the patient need consent for every "
+                "sensitive category until `consilium records move`, run with the patient's wallet, moves "
+                "them to their own categories"
             )
         return tuple(notes)
 
     async def _admit(self, patient: Wallet, file: Checked, key: PatientKey) -> Wallet:
-        """The patient's wallet, with the secrets of its compartments, whose custodians here have their shares."""
+        """Enrol the patient, open their compartments, deliver key shares, and return the updated wallet."""
         own = Session(self._rpc, self._genesis, patient)
         others = await enrolment.admit(self._session, patient, self._others)
         await asyncio.to_thread(self._whose.opened, file, patient.identity)
@@ -480,7 +498,8 @@ class Intake:
             lambda wallet: self._save(key, wallet),
             others=others,
         )
-        if isinstance(self._accounts, FolderAccounts):  # nobody else is there to consent
+        # The institution holds the only wallet, so it must manage consent.
+        if isinstance(self._accounts, FolderAccounts):
             await representation.entrust(own, self._session.identity)
         return patient
 
@@ -490,5 +509,5 @@ class Intake:
 
 
 def _sensitive(payloads: Sequence[Payload]) -> int:
-    """How many records are of other classes than the general one."""
+    """Return the number of records outside the general category."""
     return sum(any(code != GENERAL for code in payload.classes) for payload in payloads)

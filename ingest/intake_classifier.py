@@ -1,5 +1,4 @@
-"""Classifies a patient's files as this institution's import does: by its own table, by what the ledger says of their
-authors, and by what it imported for the patient before."""
+"""Classify a patient's files using the institution's table, the authors' credentials and earlier imports."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from consilium.ingest.validation.bundle import Bundle
 
 
 class Classing:
-    """For the files of one run. Raises Refused `records.journal_unusable`, and as `RpcClient.events`."""
+    """Classifies the files of one import run. Raises Refused `records.journal_unusable`, and as `RpcClient.events`."""
 
     def __init__(self, session: Session, journal: IntakeJournal, table: Table | None = None) -> None:
         self.table = table or network_table()
@@ -28,17 +27,18 @@ class Classing:
         self._last: tuple[Bundle, list[Sourced]] | None = None
 
     async def prepare(self, bundle: Bundle, patient: bytes) -> Prepared:
-        """The bundle's entries with their classes. `patient` is their account, or stands for one."""
+        """Classify a bundle's entries. `patient` is the account id or a placeholder for it."""
         author = await self._programs.author_of(bundle)
         return await asyncio.to_thread(self._prepare, bundle, patient, author)
 
     async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
-        """The bundle is about to be recorded: later ones may refer to it, whatever ends this process then. Durable on
-        return."""
+        """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
+        crash.
+        """
         await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
 
     def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:
-        """Later files of the run may refer to it. Returns its sensitive entries' classes, by each of their names."""
+        """Remember a bundle's categories for later files of this run, and return them by reference name."""
         named = named_classes(
             self._sourced(bundle), [found.classes for found in prepared.classified], self.table
         )
@@ -54,7 +54,7 @@ class Classing:
         return prepare(bundle, self.table, author, known, resources=resources, obeys=True)
 
     def _sourced(self, bundle: Bundle) -> list[Sourced]:
-        """The values of the bundle's entries; those of the last one are kept, for they are asked for several times."""
+        """Return the bundle's parsed entries. The last bundle is cached because it is needed several times."""
         if self._last is None or self._last[0] is not bundle:
             self._last = bundle, [Sourced(entry.full_url, json.loads(entry.raw)) for entry in bundle.entries]
         return self._last[1]

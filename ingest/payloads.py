@@ -1,4 +1,4 @@
-"""From a validated bundle to what is sealed: one payload per entry, its original bytes untouched."""
+"""Convert a validated bundle to classified payloads, preserving each entry's original bytes."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ _RELATED: Final = ("encounter", "context", "partOf", "basedOn", "hasMember", "de
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """A bundle ready to be sealed, and why each entry is of its classes.
+    """A bundle's payloads and the classification of each entry.
 
-    The payloads are those of the entries, in their order, then what withheld documents would take along
-    (`contained`)."""
+    The entries' payloads come first, followed by the resources extracted from sensitive documents (`contained`).
+    """
 
     payloads: tuple[Payload, ...]
     classified: tuple[Classified, ...]
@@ -50,16 +50,20 @@ def prepare(
     resources: Sequence[Mapping[str, Any]] | None = None,
     obeys: bool = False,
 ) -> Prepared:
-    """The bundle's entries in their order, classified, ready for `client.operations.records.records.import_records`.
+    """Classify a bundle and build the payloads for `client.operations.records.records.import_records`.
 
-    `author` and `known` as `classification.classify`; `resources` are the entries' values, where they are at hand.
-    `obeys` says that the caller holds the entries' conditions against what was recorded before: from others they are
-    refused (`bundle.condition_failed`). Raises Refused `bundle.oversized` where the records in withheld documents are
-    too many. Heavy, as reading a bundle is: not on the event loop.
+    `author` and `known` are as for `classify`. `resources` are the parsed entries, if available. Set `obeys` if the
+    caller checks the entries' conditions against the journal. This is CPU-heavy, so run it off the event loop.
+
+    Raises:
+        Refused: `bundle.condition_failed` for a condition without `obeys`, or `bundle.oversized`.
     """
     asking = next((one for one in bundle.entries if one.condition and one.condition.needs_journal), None)
     if asking is not None and not obeys:
-        raise Refused("bundle.condition_failed", f"entry[{asking.index}]: `records import` can tell")
+        raise Refused(
+            "bundle.condition_failed",
+            f"entry[{asking.index}]: only `records import` can check this condition",
+        )
     table = table or network_table()
     if resources is None:
         resources = [json.loads(entry.raw) for entry in bundle.entries]
@@ -88,7 +92,7 @@ def prepare(
 def header_of(
     entry: Entry, resource: Mapping[str, Any], found: Classified, names: Mapping[str, str]
 ) -> HeaderFields:
-    """What the author says of an entry. `names` has the `Type/id` of what the bundle names by fullUrl."""
+    """Build an entry's record header. `names` maps the bundle's fullUrls to `Type/id`."""
     full_url, resource_id = entry.full_url or "", entry.resource_id or ""
     period = data_period(resource)
     labels = [label for label in (found.confidentiality, *found.labels) if len(label) <= LABEL_CHARS_MAX]
@@ -96,7 +100,7 @@ def header_of(
     related = [names.get(reference, reference) for reference in _related(resource)]
     return HeaderFields(
         resource_type=entry.resource_type,
-        # A longer id or URL stands in the payload's bundle only: the header is for those who enforce obligations.
+        # An overlong id or URL is omitted. The header is only needed for enforcing consent conditions.
         resource_id=resource_id if len(resource_id) <= RESOURCE_ID_CHARS_MAX else "",
         media_type=FHIR_JSON,
         full_url=full_url if len(full_url) <= FULL_URL_CHARS_MAX else "",
@@ -116,7 +120,7 @@ def _tags(references: Sequence[str]) -> tuple[bytes, ...]:
 
 
 def _names(entries: Sequence[Entry]) -> dict[str, str]:
-    """fullUrl -> Type/id, so that a reference has one name inside a bundle and outside."""
+    """Map each fullUrl to `Type/id`, so that references are the same inside and outside the bundle."""
     return {
         entry.full_url: f"{entry.resource_type}/{entry.resource_id}"
         for entry in entries
@@ -125,7 +129,7 @@ def _names(entries: Sequence[Entry]) -> dict[str, str]:
 
 
 def _related(resource: Mapping[str, Any]) -> list[str]:
-    """What the resource was made in or from, by reference."""
+    """Return the references to a resource's context, such as its encounter, order and sources."""
     found: list[str] = []
     for name in _RELATED:
         values = resource.get(name)

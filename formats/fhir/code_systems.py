@@ -1,11 +1,9 @@
-"""One name for each system of clinical codes, and one spelling for each of its codes.
+"""Normalise clinical code systems and their codes for the sensitivity tables.
 
-Exports name the same system by its page, with and without `s` and slash, by an OID, with an edition or a year, and by
-national variants of it. Codes come with dots or without, in small letters, with marks of a country (`B20.+`, `F32.1G`).
-What a sensitive code means is the same in each of them, so tables are written once, and asked by the plain names here.
-
-A variant shares a name where its codes mean the same for sensitivity: all ICD-10s do, also CPT with HCPCS, of which it
-is the first level. A system that nobody lists keeps its own name, without scheme, version and slash.
+Exports identify one system by URL (with or without `https` and a trailing slash), by OID, by edition or year, or by
+national variant. Codes vary in dots, case and national suffixes (`B20.+`, `F32.1G`). Variants share a normalised
+name if their codes are equally sensitive: all ICD-10 variants do, and CPT shares the name of HCPCS, of which it is
+level I. An unlisted system keeps its URL, without scheme, version and trailing slash.
 """
 
 from __future__ import annotations
@@ -37,14 +35,14 @@ _OIDS: Final = "2.16.840.1.113883."
 
 
 class _System(NamedTuple):
-    """How a system is recognised: by words in its address, and by OIDs, those below them included."""
+    """A code system, recognised by a pattern in its URL or by an OID, including child OIDs."""
 
     name: str
     address: str
     oids: tuple[str, ...]
 
 
-# The first that fits counts: procedures before the diagnoses whose name they share.
+# The first match wins, so procedure systems precede the diagnosis systems with similar names.
 _SYSTEMS: Final = (
     _System(ICD_10_PROCEDURES, r"icd-?10-?pcs|cms\.gov/medicare/coding/icd10", (f"{_OIDS}6.4",)),
     _System(ICD_9_PROCEDURES, r"icd-?9(-?cm)?[-/]?(proc|vol-?3|pcs)", (f"{_OIDS}6.104",)),
@@ -92,7 +90,7 @@ _SYSTEMS: Final = (
 _ADDRESSES: Final = tuple((system.name, re.compile(system.address)) for system in _SYSTEMS)
 _BY_OID: Final[Mapping[str, str]] = {oid: system.name for system in _SYSTEMS for oid in system.oids}
 STRUCTURED: Final = frozenset({ICD_9, ICD_10, ICD_11, ICPC, ATC, ICD_9_PROCEDURES, ICD_10_PROCEDURES, OPS})
-"""Systems whose codes tell by their beginning what they are about: tables cover them whole."""
+"""Hierarchical systems, in which a code's prefix gives its subject. The sensitivity tables cover them completely."""
 KNOWN: Final = frozenset(system.name for system in _SYSTEMS)
 
 _NO_LETTERS: Final = re.compile(r"[^0-9A-Z]")
@@ -106,12 +104,12 @@ _DAYS_MAX: Final = (date.max - _DAY_NONE).days
 
 
 def plain_code(system: str, code: str) -> str:
-    """A code as tables have it. `system` is the plain name. Of a SNOMED CT expression, its first concept."""
+    """Normalise a code of the normalised `system`. For a SNOMED CT expression, return its first concept."""
     return _CODES.get(system, str.strip)(code)
 
 
 def plain_codes(system: str, code: str) -> tuple[str, ...]:
-    """The same, with every concept that a SNOMED CT expression names."""
+    """Normalise a code like `plain_code`, but return every concept of a SNOMED CT expression."""
     if system == SNOMED:
         return tuple(dict.fromkeys(_CONCEPT.findall(code))) or (code.strip(),)
     return (plain_code(system, code),)
@@ -119,7 +117,7 @@ def plain_codes(system: str, code: str) -> tuple[str, ...]:
 
 @lru_cache(_REMEMBERED_SYSTEMS)
 def plain_system(system: str) -> str:
-    """The name here of a system: of those above, or its own address without scheme, version and slash."""
+    """Return the normalised name of a code system, or its URL without scheme, version and slash if it is unknown."""
     address = system.partition("|")[0].strip().casefold()
     oid = address.removeprefix("urn:oid:")
     if oid and not oid.strip("0123456789."):
@@ -141,18 +139,18 @@ def _of_oid(oid: str) -> str:
 
 
 def _letters(code: str) -> str:
-    """Without dots, dashes, spaces, and the marks of ICD-10: dagger, star, exclamation mark."""
+    """Remove dots, dashes, spaces and the ICD-10 marks (dagger, asterisk, exclamation mark)."""
     return _NO_LETTERS.sub("", code.upper())
 
 
 def _icd_10(code: str) -> str:
-    """Denmark writes DB20 for B20: no other code begins with two letters."""
+    """Normalise an ICD-10 code. Denmark writes DB20 for B20; no other code starts with two letters."""
     plain = _letters(code)
     return plain[1:] if _DANISH.match(plain) else plain
 
 
 def _icd_9(code: str) -> str:
-    """A spreadsheet makes 42 of 042."""
+    """Normalise an ICD-9 code, restoring leading zeros that a spreadsheet removed (42 for 042)."""
     whole, dot, rest = code.strip().upper().partition(".")
     if whole.isdecimal() and (dot or len(whole) < _ICD_9_WHOLE):
         whole = whole.zfill(_ICD_9_WHOLE)
@@ -160,7 +158,7 @@ def _icd_9(code: str) -> str:
 
 
 def _loinc(code: str) -> str:
-    """A spreadsheet takes 8171-1 for January 8171, and writes 1/1/8171, or the days until then."""
+    """Normalise a LOINC code, undoing a spreadsheet's conversion of 8171-1 to 1/1/8171 or its serial number."""
     plain = code.strip().upper()
     written, counted = _DATE.fullmatch(plain), _DAYS.fullmatch(plain)
     if written:
@@ -172,7 +170,7 @@ def _loinc(code: str) -> str:
 
 
 def _service(code: str) -> str:
-    """Without modifiers: 59840-26 is 59840."""
+    """Remove modifiers from a CPT or HCPCS code: 59840-26 becomes 59840."""
     return re.split(r"[\s,:-]", code.strip().upper(), maxsplit=1)[0]
 
 

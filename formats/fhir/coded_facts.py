@@ -1,7 +1,4 @@
-"""What the resources of a chart say of somebody: codes, age, and whether it is so at all.
-
-For applications that count or look for patients in an institution's own charts.
-"""
+"""Extract codes, age and negation from FHIR resources, for applications that count or search local patients."""
 
 from __future__ import annotations
 
@@ -14,14 +11,14 @@ from consilium.formats import dates
 from consilium.formats.fhir import values
 
 CODED: Final = ("code", "medicationCodeableConcept", "vaccineCode", "medication", "type")
-"""Members that say what a resource is about."""
+"""The elements that hold a resource's main code."""
 NOT_SO: Final = frozenset({"entered-in-error", "not-done", "refuted"})
 
 Resource = values.Resource
 
 
 def resources(payload: bytes) -> Iterator[Resource]:
-    """Those of a record that is FHIR, alone or in a Bundle; others have nothing that can be counted."""
+    """Yield the resources of a record that holds a FHIR resource or Bundle. Other records yield nothing."""
     try:
         said = json.loads(payload)
     except (ValueError, RecursionError):
@@ -30,7 +27,7 @@ def resources(payload: bytes) -> Iterator[Resource]:
 
 
 def codes(resource: Resource) -> list[str]:
-    """Codes and words alike: hospitals ask by either."""
+    """Return the codes, displays and text of a resource's main concept. Hospitals search by either code or text."""
     concept: Mapping[str, Any] = next(
         (resource[name] for name in CODED if isinstance(resource.get(name), dict)), {}
     )
@@ -39,13 +36,13 @@ def codes(resource: Resource) -> list[str]:
 
 
 def is_denied(resource: Resource) -> bool:
-    """Whether it says that something is not so."""
+    """Return whether the resource is refuted, not done or entered in error."""
     said = {str(resource.get("status", "")), *values.code(resource.get("verificationStatus"))}
     return not NOT_SO.isdisjoint(said)
 
 
 def years(born: str, today: date) -> int | None:
-    """Full years; of a birth date without its day, as if it was the first. None where it is no date."""
+    """Return the age in whole years, or None if `born` is not a date. A partial date counts as its first day."""
     try:
         day = dates.parse(born).start
     except ValueError:

@@ -1,8 +1,7 @@
-"""The facts of FHIR R4 (4.0.1) that a resource is checked against: types, elements, cardinalities, targets, codes.
+"""FHIR R4 (4.0.1) definitions for validation: types, elements, cardinalities, reference targets and codes.
 
-`fhir_r4.json` holds them; `scripts/derive_fhir_r4.py` derives it from HL7's definitions and documents its shape. Here
-they become one lookup per type: JSON member name -> element, with inherited elements and choices (`value[x]`) spelled
-out.
+`scripts/derive_fhir_r4.py` derives `fhir_r4.json` from HL7's definitions and documents its format. This module
+builds a lookup from JSON key to element for each type, with inherited elements and choices (`value[x]`) expanded.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ FORMS: Final[Mapping[tuple[str, str], re.Pattern[str]]] = MappingProxyType(
         ("Money", "currency"): _CURRENCY,
     }
 )
-"""Required bindings whose codes cannot be listed, but have a form (BCP 13, ISO 4217)."""
+"""Patterns for required bindings whose codes cannot be enumerated (BCP 13, ISO 4217)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +38,7 @@ class ValueSet:
 
 @dataclass(frozen=True, slots=True)
 class ElementDefinition:
-    """What one JSON member of a type may hold. `targets` is empty where any resource may be referred to."""
+    """The definition of one JSON key of a type. Empty `targets` allow a reference to any resource type."""
 
     name: str
     type: str
@@ -51,9 +50,11 @@ class ElementDefinition:
 
 @dataclass(frozen=True, slots=True)
 class TypeDefinition:
-    """A resource, data type or backbone element. Groups list member names: several where the element is a choice.
+    """The definition of a resource, data type or backbone element.
 
-    `choice_members` are those of each choice again, with what may stand beside them, to be looked up at once."""
+    Each group in `required` and `choices` lists the JSON keys of one element. `choice_members` holds each choice as
+    a set, including the `_name` keys, for fast lookup.
+    """
 
     name: str
     is_resource: bool
@@ -66,7 +67,7 @@ class TypeDefinition:
 
 @cache
 def types() -> Mapping[str, TypeDefinition]:
-    """Every type of R4 by name (`Observation`, `Observation.component`, `Quantity`), but the primitive ones."""
+    """Return all non-primitive R4 types by name (`Observation`, `Observation.component`, `Quantity`)."""
     table = json.loads((files(__package__) / "fhir_r4.json").read_text(encoding="utf-8"))
     value_sets = {
         name: ValueSet(
@@ -82,7 +83,7 @@ def types() -> Mapping[str, TypeDefinition]:
 
 @cache
 def resource_types() -> frozenset[str]:
-    """The names of the resources that can stand in a bundle."""
+    """Return the names of all concrete resource types."""
     return frozenset(name for name, kind in types().items() if kind.is_resource and not kind.abstract)
 
 

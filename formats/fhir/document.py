@@ -1,7 +1,7 @@
-"""A file of FHIR R4 as one document: which resources are in it, and how they refer to each other.
+"""Parse a FHIR R4 file, index its resources and resolve the references between them.
 
-JSON or XML; a Bundle of any kind, Parameters, one resource, a list, or one resource a line. What is taken out of it
-goes with all that it refers to, and with every member that it had.
+The file is JSON or XML, and holds a Bundle, Parameters, one resource, a list or NDJSON. An extracted resource keeps
+all its elements and includes everything that it references.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ _json: Final = msgspec.json.Encoder(decimal_format="number")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Found:
-    """A resource, and where it stands: `entry[2].resource`. `container` holds it, where another resource does."""
+    """A resource and its path in the file, such as `entry[2].resource`.
+
+    `container` is set for a contained resource.
+    """
 
     value: dict[str, Any] = field(repr=False)
     place: str
@@ -39,23 +42,30 @@ class Found:
 
     @property
     def kind(self) -> str:
-        """Its type, such as `MedicationRequest`."""
+        """The resource type, such as `MedicationRequest`."""
         return str(self.value["resourceType"])
 
     @property
     def id(self) -> str:
-        """Its id, or nothing."""
+        """The resource id, or an empty string."""
         return str(self.value.get("id") or "")
 
 
 class Document:
-    """What is in a file."""
+    """The resources of one FHIR file."""
 
     def __init__(self, raw: bytes, refusal: Refusal) -> None:
-        """`refusal` is what the reader says of a file that it cannot use. Raises that, or Refused `bundle.*` where it
-        is no sound JSON or XML."""
+        """Parse a file.
+
+        Args:
+            raw: The file's contents.
+            refusal: Builds the exception to raise if the file is unusable.
+
+        Raises:
+            Refused: `bundle.*` if the file is not valid JSON or XML.
+        """
         if len(raw) > DOCUMENT_BYTES_MAX:
-            raise refusal(f"{len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
+            raise refusal(f"the file has {len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
         self.raw = raw
         self.refusal = refusal
         self._of: dict[str, list[Found]] = {}
@@ -63,7 +73,7 @@ class Document:
         self._contained: dict[tuple[int, str], Found] = {}
         self.found = list(_found(_value(raw, refusal), ""))
         if not self.found:
-            raise refusal("it has no resource: no member resourceType")
+            raise refusal("the file contains no FHIR resource: resourceType is missing")
         for one in self.found:
             if one.container is not None:
                 self._contained.setdefault((id(one.container), one.id), one)
@@ -73,7 +83,7 @@ class Document:
                     self._named.setdefault(name, one)
 
     def of(self, kind: str) -> list[Found]:
-        """All resources of a type, each once, in their order."""
+        """Return the distinct resources of a type, in file order."""
         if kind not in self._of:
             found = [one for one in self.found if one.kind == kind]
             if len(found) > 1:
@@ -83,15 +93,15 @@ class Document:
         return self._of[kind]
 
     def require(self, *kinds: str) -> list[Found]:
-        """All resources of some types; where there are none, the document's refusal says what is there."""
+        """Return the resources of the given types. If there are none, raise an error that lists the types present."""
         found = [one for kind in kinds for one in self.of(kind)]
         if not found:
             others = ", ".join(sorted({one.kind for one in self.found}))
-            raise self.refusal(f"it has no {' or '.join(kinds)}, but {others[:200]}")
+            raise self.refusal(f"the file contains no {' or '.join(kinds)}, only {others[:200]}")
         return found
 
     def follow(self, reference: Any, source: Found) -> Found | None:
-        """The resource that a Reference in `source` means, if it is here."""
+        """Resolve a Reference in `source`. Return None if its target is not in the file."""
         name = reference.get("reference") if isinstance(reference, dict) else None
         if not isinstance(name, str) or not name:
             return None
@@ -101,7 +111,7 @@ class Document:
         return self._named.get(name) or self._named.get("/".join(name.split("/")[-2:]))
 
     def reached(self, wanted: Found, without: Collection[str]) -> list[Found]:
-        """All that a resource refers to, and what that refers to; nothing of the types `without`."""
+        """Return the resources that `wanted` references, directly or indirectly, skipping the types in `without`."""
         reached: dict[int, Found] = {}
         waiting = [wanted]
         while waiting:
@@ -111,13 +121,13 @@ class Document:
                 if target is None or target.kind in without or target is wanted or id(target) in reached:
                     continue
                 if target.container is not None and target.container is not wanted.container:
-                    continue  # it goes along inside its container
+                    continue  # Its container already includes it.
                 reached[id(target)] = target
                 waiting.append(target)
         return list(reached.values())
 
     def excerpt(self, wanted: Found, around: Collection[Found]) -> bytes:
-        """A Bundle of a resource and of what it `reached`."""
+        """Return a JSON Bundle of a resource and the resources that `reached` returned for it."""
         resource = dict(wanted.value)
         contained = [one.value for one in around if one.container is not None]
         if contained:
@@ -128,7 +138,7 @@ class Document:
 
 
 def encoded(value: Any) -> bytes:
-    """As JSON; numbers keep their digits."""
+    """Encode a value as JSON, preserving the digits of decimals."""
     return _json.encode(value)
 
 
@@ -144,7 +154,9 @@ def _value(raw: bytes, refusal: Refusal) -> Any:
             try:
                 text = raw.decode(declared[1].decode()).encode()
             except (LookupError, UnicodeError):
-                raise refusal(f"it says that it is {declared[1].decode()}, and is not") from None
+                raise refusal(
+                    f"the file declares the encoding {declared[1].decode()}, but cannot be decoded with it"
+                ) from None
         text = json_of(text.lstrip(), VALUES_MAX, 2 * DEPTH_MAX)
     try:
         return read_json(text, DEPTH_MAX, VALUES_MAX)

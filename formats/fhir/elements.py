@@ -1,7 +1,7 @@
-"""The members of a FHIR resource as numbers, days and names, however a system writes them.
+"""Read FHIR elements as numbers, dates and identifiers, tolerating common deviations.
 
-Numbers may be text, dates of any precision, one thing may stand without its list. What cannot be understood is refused
-by its name, and never guessed: `MedicationRequest.dispenseRequest.quantity.value`.
+Numbers may be strings, dates may have any precision, and a single item may lack its list. An unreadable value is
+never guessed: the error names its path, such as `MedicationRequest.dispenseRequest.quantity.value`.
 """
 
 from __future__ import annotations
@@ -21,22 +21,27 @@ WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 32
 WHOLE_MAX: Final = 100_000
 YEARS: Final = range(1971, 2201)
-"""Others are slips of the pen, and no times that clocks here could count."""
+"""Other years are probably typing errors, and are outside the range of the ledger's timestamps."""
 
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]")
-"""Characters that change how a terminal shows what follows; not those that part words."""
+"""Control characters that can alter terminal output. Whitespace is not included."""
 _NUMBER: Final = re.compile(r"\+?([0-9]{1,12})(?:([.,])([0-9]{1,6}))?")
 _DAY: Final = re.compile(r"([0-9]{4})(?:-[0-9]{2}(?:-[0-9]{2}(?:[T ](.*))?)?)?")
 
 
 class Member:
-    """A member of a resource, there or not."""
+    """An element of a resource, which may be absent.
+
+    Its accessors raise the caller's error if the value is invalid.
+    """
 
     __slots__ = ("_name", "_parent", "refusal", "value")
 
     def __init__(self, value: Any, name: str | int, refusal: Refusal, parent: Member | None = None) -> None:
-        """The resource itself, which has no parent, is called as its type. `refusal` is what its reader says of a
-        member that it cannot use."""
+        """Wrap a value. For a whole resource, `name` is its type.
+
+        `refusal` builds the exception for an invalid element.
+        """
         self.value = value
         self.refusal = refusal
         self._name = name
@@ -44,28 +49,28 @@ class Member:
 
     @property
     def path(self) -> str:
-        """Where it stands, for people: `Claim.item[2].net`."""
+        """The element's path for messages, such as `Claim.item[2].net`."""
         if self._parent is None:
             return str(self._name)
         here = f"[{self._name}]" if isinstance(self._name, int) else f".{self._name}"
         return self._parent.path + here
 
     def __getitem__(self, name: str) -> Member:
-        """A member of this one; of the first, where this is a list. Raises the refusal."""
+        """Return a child element, from the first item if this is a list. Raises an error if this is not an object."""
         value = self.value
         if isinstance(value, list):
             value = value[0] if value else None
         if isinstance(value, dict):
             value = value.get(name)
         elif value is not None:
-            raise self.refuse("no object")
+            raise self.refuse("expected an object")
         return Member(value, name, self.refusal, self)
 
     def __bool__(self) -> bool:
         return self.value is not None
 
     def __iter__(self) -> Iterator[Member]:
-        """The items of a list, or the one that stands without it."""
+        """Yield the items of a list. A single value counts as a list of one."""
         if isinstance(self.value, list):
             for position, one in enumerate(self.value):
                 yield Member(one, position, self.refusal, self)
@@ -73,29 +78,35 @@ class Member:
             yield self
 
     def refuse(self, reason: str) -> Exception:
-        """That this member cannot be used, to be raised."""
+        """Return an exception that reports this element as invalid."""
         return self.refusal(f"{self.path}: {reason}")
 
     def text(self) -> str:
-        """Text in one line, or nothing. Longer text is cut: it is shown, and never compared."""
+        """Return the value as one line of text, or an empty string.
+
+        Long text is truncated, so use it only for display.
+        """
         return "" if self.value is None else in_a_line(self.value)
 
     def word(self, known: Collection[str]) -> str:
-        """One of some codes, however it is written, or nothing. Raises the refusal."""
+        """Return one of the `known` codes, ignoring case, or an empty string if absent.
+
+        Any other code raises an error.
+        """
         word = unicodedata.normalize("NFKC", self.text()).strip(" .").casefold()
         if word and word not in known:
-            raise self.refuse(f"{word[:40]!r} is none of {', '.join(sorted(known))}")
+            raise self.refuse(f"{word[:40]!r} is not one of {', '.join(sorted(known))}")
         return word
 
     def number(self) -> Decimal | None:
-        """A number, or text that is one. Raises the refusal."""
+        """Return a number or numeric string as a Decimal, or None if absent. Any other value raises an error."""
         value = self.value
         if value is None:
             return None
         written = _NUMBER.fullmatch(str(value).strip()) if not isinstance(value, bool) else None
         if written is None:
             raise self.refuse(
-                f"{str(value)[:40]!r} is no amount: a number of at most 12 digits, 6 behind the point"
+                f"{str(value)[:40]!r} is not a valid amount: use at most 12 digits and 6 decimal places"
             )
         whole, point, rest = written.groups()
         if point == "," and len(rest) == 3:
@@ -105,14 +116,14 @@ class Member:
         return Decimal(f"{whole}.{rest}" if point else whole)
 
     def whole(self, most: int = WHOLE_MAX) -> int:
-        """A number without a fraction, 0 where there is none. Raises the refusal."""
+        """Return a whole number up to `most`, or 0 if absent. Any other value raises an error."""
         number = self.number() or Decimal(0)
         if number != int(number) or number > most:
-            raise self.refuse(f"{number} is no whole number up to {most}")
+            raise self.refuse(f"{number} is not a whole number up to {most}")
         return int(number)
 
     def truth(self) -> bool | None:
-        """Whether it says true or false. Raises the refusal."""
+        """Return the value as a boolean, or None if absent. Any other value raises an error."""
         if self.value is None or isinstance(self.value, bool):
             return self.value
         said = {"true": True, "1": True, "false": False, "0": False}.get(str(self.value).strip().casefold())
@@ -121,14 +132,16 @@ class Member:
         return said
 
     def day(self, zone: tzinfo | None = None, *, last: bool = False, years: range = YEARS) -> date | None:
-        """The day that a date or a time names, where the clocks are `zone`'s, or where it was written; of a month or a
-        year the first, or the last. Raises the refusal."""
+        """Return the date of a date or dateTime, or None if absent. An invalid date raises an error.
+
+        A time is converted to `zone`, if given. A month or year gives its first day, or its last if `last` is set.
+        """
         if self.value is None:
             return None
         text = str(self.value).strip()
         parts = _DAY.fullmatch(text)
         if parts is None:
-            raise self.refuse(f"{text[:40]!r} is no date: write 2026-03-30")
+            raise self.refuse(f"{text[:40]!r} is not a date: use the format 2026-03-30")
         if int(parts[1]) not in years:
             raise self.refuse(f"{text[:40]!r}: the year must be from {years[0]} to {years[-1]}")
         try:
@@ -140,8 +153,7 @@ class Member:
             raise self.refuse(f"{text[:40]!r}: {error}") from None
 
     def names(self) -> tuple[str, ...]:
-        """What an Identifier, a CodeableConcept, or a list of either is known by: `system|value`. Raises the
-        refusal."""
+        """Return `system|value` for each Identifier or coding in this element. A malformed element raises an error."""
         if self.value is None:
             return ()
         found = []
@@ -174,7 +186,7 @@ def bounded(names: Iterable[str], names_max: int = NAMES_MAX) -> tuple[str, ...]
 
 
 def in_a_line(value: Any) -> str:
-    """Text without what changes how a terminal shows it, up to a limit."""
+    """Return a value as one truncated line of text without terminal control characters."""
     text = str(value)
     if not text.isprintable():
         text = _CONTROL.sub("", text)
@@ -182,9 +194,9 @@ def in_a_line(value: Any) -> str:
 
 
 def _objects(value: Any, member: Member) -> list[dict[str, Any]]:
-    """The items of a list, or the one that stands without it."""
+    """Return the objects of a list. A single object counts as a list of one."""
     found = value if isinstance(value, list) else [value]
     for one in found:
         if not isinstance(one, dict):
-            raise member.refuse("no object")
+            raise member.refuse("expected an object")
     return found

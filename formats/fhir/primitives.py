@@ -1,7 +1,7 @@
-"""The primitive types of FHIR R4 as JSON values: `REASON[type](value)` is None, or why the value is not one.
+"""Validate FHIR R4 primitives: `REASON[type](value)` returns None, or the reason why the JSON value is invalid.
 
-Formats are those of the specification (datatypes.html#primitive), and dates must exist in the calendar: the regular
-expressions of the specification let 30 February pass. White space is the four characters of XML, not Unicode's.
+The formats follow datatypes.html#primitive. Dates must also exist, because the specification's patterns accept 30
+February. Whitespace means the four XML characters, not all of Unicode's.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ ODD_ID_CHARS_MAX: Final = 1_024
 
 
 def is_odd_id(value: Any) -> bool:
-    """Whether this is no id of FHIR, but names a resource all the same: some are longer, or have colons."""
+    """Return whether a value is usable as a resource id even if it is too long for FHIR or contains colons."""
     return (
         isinstance(value, str)
         and len(value) <= ODD_ID_CHARS_MAX
@@ -61,7 +61,7 @@ def is_odd_id(value: Any) -> bool:
 
 
 def _boolean(value: Any) -> str | None:
-    return None if isinstance(value, bool) else "is no boolean (true or false, without quotes)"
+    return None if isinstance(value, bool) else "is not a boolean (true or false, without quotes)"
 
 
 def _integer(name: str) -> Callable[[Any], str | None]:
@@ -69,20 +69,20 @@ def _integer(name: str) -> Callable[[Any], str | None]:
 
     def reason(value: Any) -> str | None:
         if isinstance(value, bool) or not isinstance(value, int):
-            return f"is no {name} (a JSON number without fraction or exponent)"
-        return None if low <= value <= high else f"is no {name}: it is not from {low} to {high}"
+            return f"is not a valid {name} (a JSON number without fraction or exponent)"
+        return None if low <= value <= high else f"is not a valid {name}: it must be from {low} to {high}"
 
     return reason
 
 
 def _decimal(value: Any) -> str | None:
     good = isinstance(value, int | Decimal) and not isinstance(value, bool)
-    return None if good else "is no decimal (a JSON number)"
+    return None if good else "is not a decimal (a JSON number)"
 
 
 def _text(name: str, value: Any) -> str | None:
     if not isinstance(value, str):
-        return f"is no {name} (a JSON string)"
+        return f"is not a valid {name} (a JSON string)"
     if not value:
         return "is an empty string"
     if len(value) > STRING_CHARS_MAX:
@@ -104,7 +104,9 @@ def _formatted(name: str) -> Callable[[Any], str | None]:
     def reason(value: Any) -> str | None:
         if isinstance(value, str) and matches(value) and len(value) <= STRING_CHARS_MAX:
             return None
-        return _text(name, value) or f"has not the format of {'an' if name[0] in 'aiou' else 'a'} {name}"
+        return (
+            _text(name, value) or f"does not have the format of {'an' if name[0] in 'aiou' else 'a'} {name}"
+        )
 
     return reason
 
@@ -114,15 +116,15 @@ def _moment(name: str) -> Callable[[Any], str | None]:
 
     def reason(value: Any) -> str | None:
         if not isinstance(value, str):
-            return f"is no {name} (a JSON string)"
+            return f"is not a valid {name} (a JSON string)"
         found = matches(value)
         if found is None:
-            return f"has not the format of {'an' if name == 'instant' else 'a'} {name}"
+            return f"does not have the format of {'an' if name == 'instant' else 'a'} {name}"
         year, month, day = found["year"], found["month"], found["day"]
         if year == "0000":
-            return "is in the year 0000, which FHIR does not know"
+            return "is in the year 0000, which FHIR does not allow"
         if day is not None and int(day) > calendar.monthrange(int(year), int(month))[1]:
-            return "is no day of the calendar"
+            return "is not a valid calendar date"
         return None
 
     return reason
@@ -130,12 +132,12 @@ def _moment(name: str) -> Callable[[Any], str | None]:
 
 def _base64(value: Any) -> str | None:
     if not isinstance(value, str):
-        return "is no base64Binary (a JSON string)"
+        return "is not a valid base64Binary (a JSON string)"
     compact = value.translate(_XML_SPACE)
     if not compact:
         return "is an empty string"
     if len(compact) % 4:
-        return "is not base64 (RFC 4648, with padding): its length is no multiple of 4"
+        return "is not base64 (RFC 4648, with padding): its length is not a multiple of 4"
     try:
         binascii.a2b_base64(compact.encode("ascii"), strict_mode=True)
     except (binascii.Error, UnicodeEncodeError):
@@ -146,7 +148,7 @@ def _base64(value: Any) -> str | None:
 def _xhtml(value: Any) -> str | None:
     reason = _text("xhtml", value)
     if reason is None and not _DIV.fullmatch(value):
-        return "is no XHTML whose root is a div"
+        return "is not XHTML with a div as its root"
     return reason
 
 

@@ -1,12 +1,11 @@
-"""Strict JSON for bundles, and the original bytes of each entry's resource.
+"""Parse bundles as strict JSON, and extract the original bytes of each resource.
 
-An author seals the bytes that came in: whitespace, escapes and the digits of `1.10` are part of what was recorded, and
-no parser gives them back. So the standard library reads the values, and msgspec, which builds nothing on the way, cuts
-out each resource as it was written.
+Records store the bytes as received, including whitespace, escapes and the digits of `1.10`, which parsing loses.
+The standard library therefore parses the values, and msgspec slices out each resource unchanged.
 
-Stricter than the standard library, as RFC 8259 advises for what two parties must read alike: UTF-8 only, no repeated
-member names, no NaN or Infinity, no lone surrogates, nothing after the value; depth and number of values are bounded
-before the parser runs. A byte order mark before the value is skipped (RFC 8259, section 8.1, lets a reader do so).
+So that all parties read the same values, the parser requires UTF-8 and rejects duplicate keys, NaN, Infinity, lone
+surrogates and trailing data. Depth and value count are checked before parsing. A leading byte order mark is skipped
+(RFC 8259, section 8.1).
 
 Source: RFC 8259; FHIR R4, json.html.
 """
@@ -29,7 +28,7 @@ NUMBER_EXPONENT_MAX: Final = 1_000
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 
 _STRING: Final = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+(?:"|\\?\Z)', re.DOTALL)
-"""A string, or one that never ends: were that no match, each quote in it would be tried, in quadratic time."""
+"""Matches a string, even an unterminated one. Otherwise the search would retry at each quote, in quadratic time."""
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 _CONSTANT: Final = re.compile(r'"(?:[^"\\]|\\.)*+"|(?P<constant>-?Infinity|NaN)', re.DOTALL)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
@@ -45,11 +44,11 @@ class _Bundle(msgspec.Struct):
 
 
 _bundle_in: Final = msgspec.json.Decoder(_Bundle)
-"""Made here, once: msgspec must not meet a type in two threads at a time."""
+"""Created at import, because msgspec must not process a new type in two threads concurrently."""
 
 
 class _RepeatedMember(dict[str, Any]):
-    """An object in which a member name comes twice: kept apart until it can be said where it stands."""
+    """Marks an object with a duplicate key, so that its path can be reported after parsing."""
 
     name: str = ""
 
@@ -61,9 +60,7 @@ def read_json(raw: bytes, depth_max: int, values_max: int) -> Any:
     `bundle.not_json`, `bundle.duplicate_key`.
     """
     if not raw.strip(b" \t\r\n"):
-        raise Refused(
-            "bundle.empty", "the file holds no bytes but white space" if raw else "the file has 0 bytes"
-        )
+        raise Refused("bundle.empty", "the file contains only whitespace" if raw else "the file has 0 bytes")
     unmarked = raw.removeprefix(BYTE_ORDER_MARK)
     try:
         text = unmarked.decode("utf-8")
@@ -78,18 +75,19 @@ def read_json(raw: bytes, depth_max: int, values_max: int) -> Any:
 
 
 def original_resources(raw: bytes) -> list[bytes]:
-    """For each item of the `entry` list the bytes of its `resource`, as they stand in `raw`; empty if it has none.
+    """Return the original bytes of each entry's `resource`, or empty bytes if an entry has none.
 
-    `raw` has passed `read_json`, and its `entry` is a list of objects.
+    `raw` must have passed `read_json`, and its `entry` must be a list of objects.
     """
     bundle = _bundle_in.decode(raw.removeprefix(BYTE_ORDER_MARK))
     return [bytes(entry.resource) for entry in bundle.entry]
 
 
 def _check_shape(raw: bytes, depth_max: int, values_max: int) -> None:
-    """Bound depth and number of values before anything is built; on text that is no JSON the bounds still hold.
+    """Check the limits on depth and value count before parsing.
 
-    Parser and expression agree on where strings are up to the first syntax error, and no further does the parser go.
+    The limits also hold for invalid JSON: the pattern and the parser agree on string boundaries up to the first
+    syntax error, at which the parser stops.
     """
     bare = _STRING.sub(b'"', raw)
     values = bare.count(b",") + bare.count(b"[") + bare.count(b"{")
@@ -103,7 +101,7 @@ def _check_shape(raw: bytes, depth_max: int, values_max: int) -> None:
 
 
 def _parse(text: str) -> Any:
-    """The one value of the text. Raises Refused `bundle.not_json`, `bundle.duplicate_key`."""
+    """Parse one JSON value. Raises Refused `bundle.not_json`, `bundle.duplicate_key`."""
     has_repeated = False
 
     def members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -128,9 +126,7 @@ def _parse(text: str) -> Any:
         raise Refused("bundle.not_json", str(error)) from None
     if has_repeated:
         path, name = next(_repeated(value, ""))
-        raise Refused(
-            "bundle.duplicate_key", f"{path or 'the document'}: the member {name!r:.60} comes twice"
-        )
+        raise Refused("bundle.duplicate_key", f"{path or 'the document'}: duplicate key {name!r:.60}")
     return value
 
 
@@ -146,7 +142,7 @@ def _marked(members: dict[str, Any], pairs: list[tuple[str, Any]]) -> _RepeatedM
 
 
 def _repeated(value: Any, path: str) -> Iterator[tuple[str, str]]:
-    """Path and name of each repeated member, the outermost first."""
+    """Yield the path and name of each duplicate key, outermost first."""
     if isinstance(value, _RepeatedMember):
         yield path, value.name
     if isinstance(value, dict):
@@ -158,12 +154,12 @@ def _repeated(value: Any, path: str) -> Iterator[tuple[str, str]]:
 
 
 def _check_surrogates(text: str) -> None:
-    """In text that the standard library accepts, halves of pairs are all that msgspec refuses."""
+    """Reject lone surrogates. They are the only input that the standard library accepts and msgspec rejects."""
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
     except msgspec.DecodeError:
         raise Refused(
-            "bundle.not_json", "a string has half of a surrogate pair, which is no character"
+            "bundle.not_json", "a string contains half of a surrogate pair, which is not a valid character"
         ) from None
 
 
@@ -194,7 +190,7 @@ def _constant(text: str) -> NoReturn:
 
 
 def _constant_at(text: str) -> str:
-    """Where the first NaN or Infinity stands: the parser does not say."""
+    """Return a message with the position of the first NaN or Infinity, which the parser does not report."""
     found = next(one for one in _CONSTANT.finditer(text) if one["constant"])
     line, column = text.count("\n", 0, found.start()) + 1, found.start() - text.rfind("\n", 0, found.start())
-    return f"line {line} column {column}: {found['constant']} is no JSON number"
+    return f"line {line} column {column}: {found['constant']} is not a valid JSON number"

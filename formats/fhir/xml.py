@@ -1,7 +1,7 @@
-"""FHIR as XML, and the JSON that says the same: read within limits, and written.
+"""Convert between FHIR XML and FHIR JSON, with limits on input size.
 
-Numbers keep their digits, and narrative its text as it stands. A document type is refused, so no entity can reach for
-another file, or unfold into gigabytes.
+Decimal digits and narrative text are preserved. DOCTYPE declarations are rejected, which prevents external entities
+and entity expansion attacks.
 
 Source: FHIR R4 xml.html, json.html.
 """
@@ -31,24 +31,29 @@ _json: Final = msgspec.json.Encoder()
 
 
 def json_of(text: bytes, elements_max: int, depth_max: int) -> bytes:
-    """The JSON that says the same as a document in UTF-8. What R4 does not know is written too, so that a check can
-    name it. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+    """Convert UTF-8 FHIR XML to JSON. Unknown elements are included, so that validation can report them.
+
+    Raises:
+        Refused: `bundle.not_xml`, `bundle.too_deep` or `bundle.oversized`.
+    """
     return _json.encode(_resource(_Tree(text, elements_max, depth_max).root()))
 
 
 def xml_of(resource: dict[str, Any]) -> str:
-    """A resource as XML. Raises KeyError for a type or a member that R4 does not know."""
+    """Serialise a resource as XML. Raises KeyError for a type or element that R4 does not define."""
     return _written(resource, f' xmlns="{NAMESPACE}"')
 
 
 def parser_for(
     begin: Callable[[str, dict[str, str]], None], end: Callable[[str], None]
 ) -> expat.XMLParserType:
-    """A parser that tells of each element's beginning and end, by names as in `namespace|name`."""
+    """Return an XML parser that rejects DOCTYPE and calls `begin` and `end` with `namespace|name` for each element."""
     parser = expat.ParserCreate("utf-8", "|")
 
     def refuse_document_type(*_: Any) -> None:
-        told = f"line {parser.CurrentLineNumber}: a document type (DOCTYPE), which is not read: no record needs one"
+        told = (
+            f"line {parser.CurrentLineNumber}: DOCTYPE declarations are not allowed; remove the declaration"
+        )
         raise Refused("bundle.not_xml", told)
 
     parser.StartDoctypeDeclHandler = refuse_document_type
@@ -58,7 +63,7 @@ def parser_for(
 
 
 def parse(parser: expat.XMLParserType, text: bytes) -> None:
-    """Go through a document in UTF-8. Raises Refused `bundle.not_xml`, and what the parser's functions raise."""
+    """Run a parser on a UTF-8 document. Raises Refused `bundle.not_xml`, or any exception from the callbacks."""
     try:
         parser.Parse(text, True)
     except expat.ExpatError as error:
@@ -71,7 +76,7 @@ def parse(parser: expat.XMLParserType, text: bytes) -> None:
 
 @dataclass(slots=True)
 class _Element:
-    """An element. `text` is set for narrative alone: all of it, as it stands."""
+    """An XML element. `text` is set only for narrative, and holds the original XHTML."""
 
     name: str
     attributes: dict[str, str]
@@ -81,7 +86,7 @@ class _Element:
 
 
 class _Tree:
-    """Reads the elements of a document, within limits."""
+    """Builds the element tree of a document, enforcing limits on size and depth."""
 
     def __init__(self, raw: bytes, elements_max: int, depth_max: int) -> None:
         self._raw = raw
@@ -95,10 +100,13 @@ class _Tree:
         self._parser = parser_for(self._begin, self._end)
 
     def root(self) -> _Element:
-        """The first element. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+        """Parse and return the root element.
+
+        Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
+        """
         parse(self._parser, self._raw)
         if self._root is None:
-            raise Refused("bundle.not_xml", "it has no element")
+            raise Refused("bundle.not_xml", "the document has no root element")
         return self._root
 
     def _begin(self, name: str, attributes: dict[str, str]) -> None:
@@ -115,9 +123,7 @@ class _Tree:
         if space == _XHTML:
             self._narrative, self._start = 1, self._parser.CurrentByteIndex
         elif space != NAMESPACE:
-            told = (
-                f"line {element.line}: {local:.40} is no element of FHIR, which has the namespace {NAMESPACE}"
-            )
+            told = f"line {element.line}: element {local:.40} is not in the FHIR namespace {NAMESPACE}"
             raise Refused("bundle.not_xml", told)
         if self._open:
             self._open[-1].children.append(element)
@@ -136,7 +142,7 @@ class _Tree:
 
 
 def _resource(element: _Element) -> dict[str, Any]:
-    """A resource as JSON has it. What R4 does not know is written too, so that the check can name it."""
+    """Convert a resource element to JSON, including unknown elements so that validation can report them."""
     kind = types().get(element.name)
     return {"resourceType": element.name, **_members(element, kind)}
 
@@ -164,7 +170,7 @@ def _members(element: _Element, kind: TypeDefinition | None) -> dict[str, Any]:
 
 
 def _primitives(name: str, children: list[_Element], type_name: str, many: bool) -> dict[str, Any]:
-    """A primitive, and beside it the ids and extensions that JSON keeps under `_name`."""
+    """Convert primitive elements to their JSON value, with their ids and extensions under `_name`."""
     values = [_value(child, type_name) for child in children]
     beside = []
     for child in children:
@@ -200,7 +206,7 @@ def _written(resource: dict[str, Any], space: str = "") -> str:
 
 
 def _elements(value: dict[str, Any], kind: str) -> Iterator[str]:
-    """In the order of R4's definitions, as XML demands it."""
+    """Yield child elements in the order of the R4 definitions, as FHIR XML requires."""
     members = types()[kind].members
     said = {name.removeprefix("_") for name in value} - {"resourceType"}
     for name in sorted(said - members.keys()):

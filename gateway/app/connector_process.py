@@ -1,4 +1,4 @@
-"""The process that follows the hospital's own FHIR server, beside a node: its connections, its road, its signals."""
+"""The FHIR connector's process: connections, ingestion pipeline and signal handling."""
 
 from __future__ import annotations
 
@@ -31,11 +31,13 @@ _log: Final = structlog.get_logger("gateway")
 def follow(
     beside: Beside, source: Source, *, tls: ssl.SSLContext | None, is_once: bool, is_confirmed: bool
 ) -> int:
-    """Follow a server until SIGTERM or Ctrl-C; with `is_once` until what is there now is on the ledger. Returns how
-    much changed. `is_confirmed`: what the server lacks is gone, however much it is.
+    """Run the connector until SIGTERM or Ctrl-C, and return the number of changes.
 
-    Raises Refused `following.*`, `store.locked`, `rpc.*`; KeyboardInterrupt where a signal ends a single round: records
-    may still wait.
+    With `is_once`, stop when the server's current data is on the ledger. `is_confirmed` allows mass deletions.
+
+    Raises:
+        Refused: `following.*`, `store.locked` or `rpc.*`.
+        KeyboardInterrupt: If a signal interrupts a single run. Records may still be queued.
     """
     config = beside.config
     configure_logging(config.log.level, config.log.format)
@@ -95,13 +97,15 @@ async def _follow(
         _log.info("following.begins", url=source.base)
         if not is_safe(source.base):
             _log.warning(
-                "following.plain_http", url=source.base, reason="others on the way can read the records"
+                "following.plain_http",
+                url=source.base,
+                reason="records are sent unencrypted and can be read in transit",
             )
         return await _first(once() if is_once else rounds.run(), at_node.running)
 
 
 async def _first(following: Coroutine[Any, Any, int | None], running: Iterable[asyncio.Task[None]]) -> int:
-    """Follow until that ends, or something does that must go on: whichever is first says how it went."""
+    """Run the connector until it or a background task ends, and propagate that task's result or exception."""
     task = asyncio.create_task(following)
     try:
         done, _ = await asyncio.wait([task, *running], return_when=asyncio.FIRST_COMPLETED)
@@ -111,7 +115,7 @@ async def _first(following: Coroutine[Any, Any, int | None], running: Iterable[a
 
 
 class OptedOut:
-    """Whether a patient opted out on the ledger, by the record numbers that the hospital's Patient has."""
+    """Checks whether a patient has opted out on the ledger, matching by medical record number."""
 
     def __init__(self, session: Session, journal: IntakeJournal, systems: list[str]) -> None:
         self._session = session
@@ -119,7 +123,7 @@ class OptedOut:
         self._systems = systems
 
     async def __call__(self, patient: Mapping[str, Any]) -> bool:
-        """See the class. Raises Refused `rpc.*`, `records.journal_unusable`."""
+        """Return whether the patient has opted out. Raises Refused `rpc.*`, `records.journal_unusable`."""
         for identity in await asyncio.to_thread(self._accounts, patient):
             if (await preferences_of(self._session, identity)).opt_out:
                 return True
@@ -129,6 +133,6 @@ class OptedOut:
         try:
             said = says_who(patient, None, self._systems)
         except (KeyError, TypeError, AttributeError):
-            return []  # no valid Patient: the road refuses it
+            return []  # The ingestion pipeline will reject this invalid Patient.
         found = (one.identity for key in said.keys for one in self._journal.known_by(key))
         return list(dict.fromkeys(filter(None, found)))

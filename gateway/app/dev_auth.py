@@ -1,7 +1,7 @@
-"""One practitioner behind one token, to try the endpoint before the hospital's login is set up.
+"""Development authentication: one token for one practitioner, for use before SMART login is configured.
 
-The token is as good as the practitioner: it is for this machine alone, and ends with the session, after twelve hours at
-the latest.
+The token carries the practitioner's full authority. It is for local use only and expires with the session, within
+twelve hours.
 """
 
 from __future__ import annotations
@@ -20,37 +20,37 @@ from consilium.ledger.errors import Refused
 
 TOKEN_BYTES: Final = 32
 SPARE_MS: Final = 60_000
-"""Left of the longest session, for clocks that differ."""
+"""A margin for clock skew, subtracted from the maximum session length."""
 
 
 class OneAsker:
-    """Implements `web.asking.Askers`, and `subscribers.Subscribers`."""
+    """Implements `Askers` and `Subscribers` for a single development token."""
 
     def __init__(self, asker: Asker, token: str) -> None:
         self._asker = asker
         self.token = token
 
     async def asker(self, token: str) -> Asker:
-        """See `Askers`."""
+        """Return the requester if the token matches. Raises Refused `gateway.unauthorised`."""
         if not hmac.compare_digest(token.encode(), self.token.encode()):
-            raise Refused("gateway.unauthorised", "nobody has this token")
+            raise Refused("gateway.unauthorised", "the token is not valid")
         return self._asker
 
     def client_of(self, token: str) -> str:
-        """See `Subscribers`: there is no application."""
+        """Return an empty client id, because the token has no application."""
         return ""
 
     def stands(self, who: Subscriber) -> bool:
-        """See `Subscribers`."""
+        """Return whether the subscriber is the token's practitioner."""
         return who.practitioner == self._asker.session.identity and not who.client
 
     async def again(self, who: Subscriber) -> Asker | None:
-        """See `Subscribers`."""
+        """Return the requester if the subscriber is the token's practitioner."""
         return self._asker if self.stands(who) else None
 
 
 async def begin(institution: Session, practitioner: bytes) -> OneAsker:
-    """Log an employee in, as the institution, and make a token for them."""
+    """Start a session for one of the institution's practitioners, and create its token."""
     shift = Wallet.create("gateway", "practitioner")
     until_ms = await institution.tip_ms() + SESSION_MS_MAX - SPARE_MS
     await sessions.begin(institution, practitioner, shift, until_ms)

@@ -1,4 +1,4 @@
-"""The FHIR endpoint's process beside a node: its connections, its practitioner to try it with, its signals."""
+"""The FHIR endpoint's process: connections, authentication set-up and signal handling."""
 
 from __future__ import annotations
 
@@ -47,17 +47,19 @@ from consilium.runtime.signals import Deadline, heard, until_eof
 from consilium.runtime.threads import PartedThreads, share_interpreter
 
 LOCK_FOLDER: Final = "endpoint"
-"""There, locked as long as an endpoint runs."""
+"""The subfolder that is locked while an endpoint runs."""
 
 
 def run_in_foreground(
     beside: Beside, tried: bytes | None, say: Callable[[dict[str, Any]], None], *, stop_on_eof: bool = False
 ) -> None:
-    """Run the endpoint until SIGTERM, Ctrl-C or, on demand, the end of standard input. `tried` is the practitioner for
-    whom a token is made; `say` is told the address and that token once it listens. At SIGHUP it begins its log anew,
-    and takes its certificate again.
+    """Run the endpoint until SIGTERM, Ctrl-C or, with `stop_on_eof`, the end of standard input.
 
-    Raises Refused `config.port_taken`, `config.invalid_value`, `rpc.*`.
+    `tried` is the practitioner for a development token. `say` receives the URL and that token once the endpoint
+    listens. SIGHUP reopens the log and reloads the certificate.
+
+    Raises:
+        Refused: `config.port_taken`, `config.invalid_value` or `rpc.*`.
     """
     config = beside.config
     configure_logging(config.log.level, config.log.format)
@@ -72,7 +74,7 @@ def run_in_foreground(
         reloads = Reloads(config, ENDPOINT)
 
         def on_loop(what: Callable[[], object]) -> None:
-            with contextlib.suppress(RuntimeError):  # it is closed: the endpoint has ended
+            with contextlib.suppress(RuntimeError):  # The loop is closed if the endpoint has already stopped.
                 loop.call_soon_threadsafe(what)
 
         def end() -> None:
@@ -169,7 +171,7 @@ async def _run(
 
 
 def _pages(config: Config) -> tuple[str, ...]:
-    """Where the node's portal is: an endpoint may begin before its node ever did."""
+    """Return the URLs of the node's portal, or none if the node has never started."""
     try:
         return addresses(config)
     except Refused:
@@ -177,29 +179,28 @@ def _pages(config: Config) -> tuple[str, ...]:
 
 
 def _pair(config: Config) -> tuple[str, str]:
-    """The endpoint's certificate and its key."""
+    """Return the paths of the endpoint's TLS certificate and key."""
     section = config.gateway
     return str(config.folder / section.tls_certificate), str(config.folder / section.tls_key)
 
 
 async def _take(certificate: Certificate | None, fresh: Config) -> None:
-    """The certificate that the configuration names by now. Between plain HTTP and TLS lies a start: applications were
-    given the endpoint's address."""
+    """Reload the configured certificate. Switching between HTTP and TLS changes the URL, so it needs a restart."""
     if certificate is not None and fresh.gateway.tls_certificate:
         await asyncio.to_thread(certificate.take, *_pair(fresh))
 
 
 @contextlib.contextmanager
 def _alone(folder: Path) -> Iterator[None]:
-    """Let no other endpoint begin in the folder: it would take away what this one exports. Raises `store.locked`."""
-    held = folder / LOCK_FOLDER  # `folder` itself is locked for a moment by who registers an application
+    """Lock out a second endpoint, which would delete this one's exports. Raises Refused `store.locked`."""
+    held = folder / LOCK_FOLDER  # Client registration briefly locks `folder` itself.
     held.mkdir(mode=0o700, exist_ok=True)
     with folder_lock(held):
         yield
 
 
 def _login(config: Config) -> LoginSection:
-    """With the secret's file where the configuration means it."""
+    """Return the `[login]` section with the client secret's path resolved against the configuration folder."""
     section = config.login
     if not section.client_secret:
         return section

@@ -1,4 +1,4 @@
-"""The endpoint's files about patients whom the ledger erased. The node destroys them: the endpoint may not run."""
+"""Delete the endpoint's files about erased patients. The node does this, because the endpoint may not be running."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _DRAFT: Final = re.compile(r"([0-9a-f]{32})\.")
 
 
 def clear_erased(folder: Path, wallet: Wallet, is_erased: Callable[[bytes], bool]) -> None:
-    """`folder` is the endpoint's, `wallet` the institution's. Blocks for the disk."""
+    """Delete erased patients' drafts and handovers from the endpoint's `folder`. Blocks on disk I/O."""
     staffroom.clear_erased(folder, wallet, is_erased)
     for name in names_in(folder / DRAFTS_FOLDER):
         whose = _DRAFT.match(name)

@@ -1,7 +1,6 @@
-"""Who is who, destroyed in all that an institution's folder has: notes of imports, the patient's wallet, what came in
-by itself, and what HL7 v2 messages were about.
+"""Erase a patient's identity mapping from the import journal, wallet folders, ingestion queue and HL7 v2 store.
 
-What is known of the hospital's own FHIR server stays: it has that server's ids, and no account.
+The FHIR connector's state is kept, because it holds the source server's ids and no account ids.
 """
 
 from __future__ import annotations
@@ -22,9 +21,13 @@ from consilium.ingest.queue.patients import keys_of, mark_of
 
 
 def unlink(config: Config, institution: Wallet, patient: bytes, wallets: Path | None = None) -> Destroyed:
-    """Destroy whose an account is. `wallets` is a further folder of patients' wallets. Doing it again finds nothing,
-    and after a crash what is left. Raises Refused `records.journal_unusable`, `wallet.unwritable`, `receiving.*`,
-    `mllp.unusable`."""
+    """Erase the link between an account and a person. Safe to repeat after a crash.
+
+    `wallets` is an additional folder of patient wallets.
+
+    Raises:
+        Refused: `records.journal_unusable`, `wallet.unwritable`, `receiving.*` or `mllp.unusable`.
+    """
     sealing, folder = Sealing(institution), config.folder
     journal = folder / JOURNAL_FILE
     known = IntakeJournal(journal).known(patient) if journal.exists() else None
@@ -36,5 +39,6 @@ def unlink(config: Config, institution: Wallet, patient: bytes, wallets: Path | 
             standing.forget(lambda reference: mark_of(sealing, SOURCE, reference) in called)
     folders = [folder / config.intake.patients_folder, *([] if wallets is None else [wallets])]
     done = destroy_mapping(folder, patient, *folders)
-    erasure.forget(folder, patient)  # last: as long as it knows the account, nothing of theirs comes in
+    # This comes last: the queue blocks the patient's data while it knows the account.
+    erasure.forget(folder, patient)
     return done

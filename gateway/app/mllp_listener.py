@@ -1,4 +1,4 @@
-"""HL7 v2 messages at the endpoint beside a node: its port, its certificate, and what is told of merged patients."""
+"""Start the MLLP listener in the endpoint's process, and log patient merge assertions."""
 
 from __future__ import annotations
 
@@ -28,8 +28,12 @@ _log = structlog.get_logger("gateway")
 
 @asynccontextmanager
 async def open_to_messages(config: Config, institution: Session, road: Road) -> AsyncIterator[Listener]:
-    """Take messages in while the block runs. Raises Refused `config.invalid_value`, `mllp.unusable`, and OSError where
-    the port is taken."""
+    """Run the MLLP listener for the duration of the context.
+
+    Raises:
+        Refused: `config.invalid_value` or `mllp.unusable`.
+        OSError: If the port is in use.
+    """
     section = config.gateway
     certificate = _certificate(config)
     folder = config.data_dir / FOLDER
@@ -63,7 +67,7 @@ async def open_to_messages(config: Config, institution: Session, road: Road) -> 
 
 
 def _certificate(config: Config) -> Certificate | None:
-    """The endpoint's, which asks for the senders' own where the configuration names some."""
+    """Return the endpoint's certificate, requiring client certificates if `mllp_clients` is set."""
     section = config.gateway
     if not section.tls_certificate:
         return None
@@ -74,7 +78,7 @@ def _certificate(config: Config) -> Certificate | None:
 
 
 def _tell(config: Config, claim: Claim) -> None:
-    """A message says something of two patients: who reads the log learns what to type, if they know that it is so."""
+    """Log a merge or link assertion, with the command that the operator can run after verifying it."""
     journal = IntakeJournal(config.folder / JOURNAL_FILE)
     sides = [
         accounts(journal, numbers, config.intake.record_number_systems)

@@ -1,4 +1,4 @@
-"""The endpoint's process: every part put together, listening until it is asked to stop."""
+"""Assemble the FHIR endpoint's components and serve requests until stopped."""
 
 from __future__ import annotations
 
@@ -44,9 +44,9 @@ from consilium.ingest.queue.api import Road
 from consilium.ledger.errors import Refused
 
 SWEPT_S: Final = 1.0
-"""So often charts that have ended are forgotten."""
+"""The interval between evictions of expired charts."""
 BEGINNING_S: Final = 5.0
-"""So long the first client waits at most for the network's word that the node has every block."""
+"""How long start-up waits for a quorum to confirm that the node is in sync."""
 SHUTDOWN_S: Final = 5.0
 KEEPALIVE_S: Final = 60.0
 HEALTH_S: Final = 2.0
@@ -59,29 +59,36 @@ SERVED: Final[Sequence[Served]] = (
     *wiring.SERVED,
     SUBSCRIPTIONS,
 )
-"""What each part says that it serves."""
+"""The capabilities that the components declare."""
 
 _log = structlog.get_logger("gateway")
 
 
 class Door(Protocol):
-    """The port that the endpoint listens at. `runtime.net.http_listener` is one."""
+    """The endpoint's HTTP listener, implemented by `runtime.net.http_listener`."""
 
     def open(self) -> None:
-        """Let callers in."""
+        """Start accepting connections."""
 
     async def close(self) -> None:
-        """Let nobody in any more."""
+        """Stop accepting connections."""
 
     def heard(self, protocol: object) -> None:
-        """A request has come over a connection: whoever says nothing loses their place."""
+        """Mark a connection as active. Idle connections are dropped first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Own:
-    """What the endpoint speaks with: a session of the institution, with its own node's token, and the custodians that
-    the operator named, if any. `url` is the endpoint's address, which ends in `/fhir`; `road` takes records in.
-    `folder` is the node's, `desks` what staff do with applications."""
+    """The institution's resources that the endpoint uses.
+
+    Attributes:
+        session: The institution's session, with its own node's token.
+        custodians: The custodians that the operator configured, if any.
+        url: The endpoint's base URL, ending in `/fhir`.
+        road: The ingestion pipeline.
+        folder: The node's folder.
+        desks: The applications' staff action handlers.
+    """
 
     session: Session
     custodians: Sequence[RpcClient]
@@ -100,8 +107,10 @@ def routes_of(
     names: Names = NO_NAMES,
     fresh: Accepted | None = None,
 ) -> list[web.RouteDef]:
-    """The routes of all parts: the first that fits a request answers it, so those that take any type come last.
-    `names` are what institutions are called; `fresh` has what was accepted, and is in no chart yet."""
+    """Return all routes. The first match wins, so the routes for any resource type come last.
+
+    `names` are institution names. `fresh` holds accepted writes that have not reached a chart yet.
+    """
     return [
         *metadata.routes(served, health),
         *(route for part in parts for route in part),
@@ -122,9 +131,11 @@ async def serve(
     listening: Callable[[], None],
     beside: Sequence[asyncio.Task[None]] = (),
 ) -> None:
-    """Serve until `stop`, with the logins of `smart` where people log in; `listening` is called when clients may come.
-    Where one of the tasks `beside` it ends, so does the endpoint, with what that raised. Raises OSError where the port
-    is taken."""
+    """Serve until `stop` is set, and call `listening` once requests are accepted.
+
+    If a task in `beside` ends, the endpoint stops and re-raises its exception. Raises OSError if the port is in
+    use.
+    """
     session = own.session
 
     def clock_ms() -> int:
@@ -185,14 +196,15 @@ async def serve(
     ]
     try:
         if runner.server is None:
-            raise RuntimeError("aiohttp made no server")
+            raise RuntimeError("aiohttp did not create a server")
         entrances.append(door(runner.server))
-        with contextlib.suppress(TimeoutError):  # without the network it serves what it can
+        # Without the network, the endpoint still serves the institution's own records.
+        with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(watch.told.wait(), BEGINNING_S)
         entrances[0].open()
         _log.info("gateway.listening", url=own.url)
         listening()
-        # without what closes charts and logins, none may stay open: the process ends, and is started again
+        # These tasks close charts and logins. If one fails, the process must exit so that nothing stays open.
         watched = [*own_tasks, *beside, *([smart.sweeping] if smart else [])]
         stopping = asyncio.create_task(stop.wait(), name="gateway.stop")
         done, _ = await asyncio.wait((stopping, *watched), return_when=asyncio.FIRST_COMPLETED)
@@ -214,7 +226,7 @@ async def _sweep(charts: OpenCharts) -> None:
 
 
 async def _health(rpc: RpcClient, charts: OpenCharts) -> dict[str, Any]:
-    """Whether charts can be opened: what the node says of itself, and whether it tells when decisions end."""
+    """Return the endpoint's health. It needs a healthy node and a working feed of revocation events."""
     try:
         async with asyncio.timeout(HEALTH_S):
             status = await rpc.status()
@@ -222,7 +234,7 @@ async def _health(rpc: RpcClient, charts: OpenCharts) -> dict[str, Any]:
     except (Refused, TimeoutError) as error:
         reason = f"the node does not answer{f': {error}' if str(error) else ' in time'}"
     if not reason and not charts.is_told:
-        reason = "the node does not tell when decisions end"
+        reason = "the node is not delivering revocation events"
     return {
         "healthy": not reason,
         "reason": reason,

@@ -1,5 +1,4 @@
-"""Whether the FHIR endpoint can run as `[gateway]` says: an address with a slip in it would show much later, as links
-that lead nowhere, or as an app whose pages are turned away."""
+"""Validate `[gateway]` at start-up. A mistyped URL would otherwise appear later as broken links or CORS failures."""
 
 from __future__ import annotations
 
@@ -23,22 +22,27 @@ _log = structlog.get_logger("gateway")
 
 
 def require_sound(section: GatewaySection, *, is_tried: bool) -> None:
-    """`is_tried`: a token is made that anybody may use who reads it. Raises Refused `config.invalid_value`,
-    `config.port_taken`."""
+    """Validate the section. `is_tried` means that a development token is in use, which requires a loopback host.
+
+    Raises:
+        Refused: `config.invalid_value` or `config.port_taken`.
+    """
     if is_tried and not is_loopback(section.host):
-        raise _invalid("host", f"--try is for this machine alone, not for {section.host}")
+        raise _invalid("host", f"--try works only on a loopback address, not on {section.host}")
     if not is_here(section.host):
-        raise _invalid("host", f"{section.host} is no address of this machine, and no name of one")
+        raise _invalid("host", f"{section.host} is not an address or host name of this machine")
     if section.url and not _is_base(section.url.rstrip("/")):
         raise _invalid("url", f"{section.url}: expected an address such as https://fhir.st-anna.example/fhir")
     for origin in section.origins:
         if origin != "*" and not _is_origin(origin):
-            raise _invalid("origins", f"{origin}: expected one such as https://app.example, without a path")
+            raise _invalid(
+                "origins", f"{origin}: expected an origin such as https://app.example, without a path"
+            )
     for network in section.hook_networks:
         try:
             ipaddress.ip_network(network)
         except ValueError as error:
-            raise _invalid("hook_networks", f"{error}: expected one such as 10.20.0.0/16") from None
+            raise _invalid("hook_networks", f"{error}: expected a network such as 10.20.0.0/16") from None
     if section.port and not is_free(section.host, section.port):
         raise Refused("config.port_taken", taken(section.port, "of the FHIR endpoint"))
     if section.mllp_port:
@@ -46,27 +50,27 @@ def require_sound(section: GatewaySection, *, is_tried: bool) -> None:
 
 
 def _require_sound_mllp(section: GatewaySection) -> None:
-    """MLLP has no login: beyond this machine, something must say who may send."""
+    """Validate the MLLP settings. MLLP has no login, so a non-loopback listener must restrict its senders."""
     if not is_here(section.mllp_host):
-        raise _invalid("mllp_host", f"{section.mllp_host} is no address of this machine, and no name of one")
+        raise _invalid("mllp_host", f"{section.mllp_host} is not an address or host name of this machine")
     may_send = networks(section.mllp_senders)
     if section.mllp_clients and not section.tls_certificate:
-        raise _invalid("mllp_clients", "certificates are shown over TLS: set tls_certificate too")
+        raise _invalid("mllp_clients", "client certificates require TLS: set tls_certificate too")
     if not (is_loopback(section.mllp_host) or may_send or section.mllp_clients):
         raise _invalid(
-            "mllp_senders", f"name who may send messages to {section.mllp_host}, or set mllp_clients"
+            "mllp_senders", f"list the senders that may connect to {section.mllp_host}, or set mllp_clients"
         )
     if section.mllp_port == section.port or not is_free(section.mllp_host, section.mllp_port):
         raise Refused("config.port_taken", taken(section.mllp_port, "for HL7 v2 messages"))
 
 
 def warn_of_plain_http(section: GatewaySection) -> None:
-    """Say so where other machines reach the endpoint, and what they send is not encrypted by it."""
+    """Log a warning if a listener is reachable from other machines without TLS."""
     if section.mllp_port and not section.tls_certificate and not is_loopback(section.mllp_host):
-        remedy = "set [gateway] tls_certificate, or let messages come through a tunnel alone"
+        remedy = "set [gateway] tls_certificate, or accept messages only through an encrypted tunnel"
         _log.warning("gateway.plain_mllp", host=section.mllp_host, remedy=remedy)
     if not section.tls_certificate and not is_loopback(section.host):
-        remedy = "set [gateway] tls_certificate, or let nobody but your proxy reach this port"
+        remedy = "set [gateway] tls_certificate, or allow only your proxy to reach this port"
         _log.warning("gateway.plain_http", host=section.host, remedy=remedy)
 
 
@@ -84,7 +88,7 @@ def _is_origin(text: str) -> bool:
 
 
 def _site(url: str) -> str:
-    """Scheme, host and port of an address of the web; empty where it is none."""
+    """Return the origin (scheme, host and port) of an HTTP URL, or an empty string if it is invalid."""
     try:
         parts = urlsplit(url)
         is_one = parts.scheme in WEB and bool(parts.hostname) and parts.port != 0

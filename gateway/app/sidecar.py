@@ -1,7 +1,4 @@
-"""What the processes beside a node share: the FHIR endpoint, and the one that follows the hospital's own FHIR server.
-
-Each reaches the node and further custodians, speaks for the institution, and brings records in by its road.
-"""
+"""Set-up that the FHIR endpoint and the FHIR connector share: node clients, session and ingestion pipeline."""
 
 from __future__ import annotations
 
@@ -23,21 +20,23 @@ from consilium.runtime.clock import named_clock, wall_ms
 
 
 class Reached(Protocol):
-    """A node that answers calls."""
+    """A node that is reachable by RPC."""
 
     @property
     def url(self) -> str:
-        """Its address."""
+        """The node's URL."""
 
     def client(self) -> RpcClient:
-        """A client of it."""
+        """Return an RPC client for the node."""
 
 
 @dataclass(frozen=True, slots=True)
 class Beside:
-    """The node that a process runs beside. `custodians` and `institutions` (asked for a patient who is new here) are
-    nodes that the operator named; if they are empty, the process reaches all institutions through its own node. `names`
-    maps institutions to their names."""
+    """The configuration of a sidecar process and its node.
+
+    `custodians` and `institutions` (queried for patient discovery) are nodes that the operator specified. If they
+    are empty, the process reaches all institutions through its own node. `names` maps institutions to their names.
+    """
 
     config: Config
     genesis: Genesis
@@ -50,8 +49,11 @@ class Beside:
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """The institution's session at its own node, clients of the named custodians (the own node first; empty if none
-    was named), and the ingestion pipeline. If one of the `running` tasks ends, so does the process."""
+    """A sidecar's live connections: its session, the configured custodians (own node first) and the ingestion
+    pipeline.
+
+    If a task in `running` ends, the process must exit.
+    """
 
     institution: Session
     custodians: Sequence[RpcClient]
@@ -61,8 +63,7 @@ class Joined:
 
 @asynccontextmanager
 async def joined(beside: Beside) -> AsyncIterator[Joined]:
-    """Record what comes by the road, and sign with the wallet as it stands, while the block runs. Raises Refused as
-    `receiving.opened`."""
+    """Connect to the node, and run the ingestion pipeline and the wallet reloader. Raises as `receiving.opened`."""
     async with AsyncExitStack() as stack:
         rpc = await stack.enter_async_context(beside.node.client())
         others = [
@@ -81,6 +82,6 @@ async def joined(beside: Beside) -> AsyncIterator[Joined]:
 
 
 async def end_task(task: asyncio.Task[Any]) -> None:
-    """Cancel a task, and wait until it is over."""
+    """Cancel a task and wait for it to finish."""
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)

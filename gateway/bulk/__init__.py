@@ -1,2 +1,1 @@
-"""What is asked of whole charts, of one patient or of many: a ward's patients, a summary, documents, a copy, and who
-somebody is."""
+"""FHIR operations on whole charts: patient lists, summaries, documents, bulk export and patient matching."""

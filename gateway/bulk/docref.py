@@ -1,6 +1,6 @@
-"""The documents of a chart, as `DocumentReference/$docref` asks for them: by type, and by the time that they cover.
+"""Select a chart's documents by type and period for `DocumentReference/$docref`.
 
-The patient's summary is among them: it is put together when somebody reads it.
+The results include the patient summary, which is generated on demand.
 
 Source: HL7 International Patient Access 1.0, OperationDefinition docref.
 """
@@ -21,7 +21,9 @@ SUMMARY_TYPE: Final = "60591-5"
 def documents(
     chart: OpenChart, types: Sequence[str], start: Interval | None, end: Interval | None
 ) -> list[Entry]:
-    """The documents of these types (`system|code` or `code`, all without any) that cover some of the time."""
+    """Return the documents that overlap the period and have one of the `types` (`system|code` or `code`; empty for
+    all).
+    """
     return [
         one
         for one in chart.of_types(["DocumentReference"])
@@ -30,12 +32,12 @@ def documents(
 
 
 def has_summary(types: Sequence[str], on_demand: bool | None) -> bool:
-    """Whether the summary is among the documents that are asked for."""
+    """Return whether the request's filters include the on-demand patient summary."""
     return on_demand is not False and _is_of({"coding": [{"system": LOINC, "code": SUMMARY_TYPE}]}, types)
 
 
 def summary_reference(chart: OpenChart, base: str, made: str) -> dict[str, Any]:
-    """Where the summary is read. `made` is an instant."""
+    """Return a DocumentReference for the patient's `$summary`. `made` is a FHIR instant."""
     coding = {"system": LOINC, "code": SUMMARY_TYPE, "display": "Patient summary Document"}
     patient = f"Patient/{chart.patient.hex()}"
     attachment = {
@@ -49,7 +51,7 @@ def summary_reference(chart: OpenChart, base: str, made: str) -> dict[str, Any]:
         "type": {"coding": [coding]},
         "subject": {"reference": patient},
         "date": made,
-        "description": "Put together when it is read, from the records that the reader may read",
+        "description": "Generated on demand from the records that the reader may access",
         "content": [{"attachment": attachment}],
     }
 
@@ -64,7 +66,10 @@ def _is_of(concept: Any, types: Sequence[str]) -> bool:
 
 
 def _covers(entry: Entry, start: Interval | None, end: Interval | None) -> bool:
-    """Whether the care that a document is about, or else its date, lies within. What has no date is left in."""
+    """Return whether a document's care period, or else its date, overlaps the range.
+
+    Undated documents always match.
+    """
     context = next(iter(parts(entry.resource.get("context"))), {})
     found = data_period(context) or data_period(entry.resource)
     if found is None:
@@ -75,5 +80,5 @@ def _covers(entry: Entry, start: Interval | None, end: Interval | None) -> bool:
 
 
 def _before(end_ms: int | None, start_ms: int | None) -> bool:
-    """Whether a period that ends there is over when another starts."""
+    """Return whether one period ends no later than another starts."""
     return end_ms is not None and start_ms is not None and end_ms <= start_ms

@@ -1,4 +1,4 @@
-"""Everything that is asked of whole charts, put together for the endpoint."""
+"""Assemble the whole-chart operations for the endpoint."""
 
 from __future__ import annotations
 
@@ -32,8 +32,7 @@ LISTS_FOLDER, EXPORTS_FOLDER = "lists", "exports"
 
 @dataclass(frozen=True, slots=True)
 class Hospital:
-    """What the node beside the endpoint knows of its institution. `folder` is for the endpoint's own files; the rest is
-    as `Parts` and `Members` say."""
+    """Local data about the institution. `folder` is the endpoint's folder; see `Parts` and `Members` for the rest."""
 
     folder: Path
     names: Names = field(default_factory=lambda: NO_NAMES)
@@ -43,7 +42,7 @@ class Hospital:
 
 
 class Lists:
-    """See the module. `exports` must hear when charts are closed."""
+    """The whole-chart routes and their export jobs. The caller must register `exports` with the chart cache."""
 
     def __init__(
         self, hospital: Hospital, charts: Charts, institution: bytes, clock_ms: Callable[[], int]
@@ -54,7 +53,7 @@ class Lists:
         self._clock_ms = clock_ms
 
     def routes(self, askers: Askers) -> list[web.RouteDef]:
-        """They go before the routes that read any type by its id."""
+        """Return the routes. Register them before the generic read routes."""
         hospital = self._hospital
         lists = KeptLists(hospital.folder / LISTS_FOLDER)
         parts = Parts(

@@ -1,11 +1,9 @@
-"""What authors wrote, as resources of one chart: with ids of the endpoint's own, and references that lead somewhere.
+"""Assemble records from several authors into one chart with unique ids and resolved references.
 
-Two hospitals both have a `Patient/1`. So a resource has here the id of its record, in hexadecimal, and keeps it when it
-is corrected; the patient's has the patient's id on the ledger. What refers to a resource of the chart by its author's
-name for it, `Type/id`, its fullUrl or an identifier, refers to the new id; what leads elsewhere stays as it is.
-
-All else is the author's, digit by digit: members are cut out of the original bytes and put together again, not written
-anew.
+Authors' ids collide (two hospitals both have a `Patient/1`), so each resource gets its record id in hexadecimal,
+which it keeps across corrections. The Patient gets the patient's ledger id. References by `Type/id`, fullUrl or
+identifier are rewritten if their target is in the chart. All other elements are copied from the original bytes,
+which preserves decimal digits.
 
 Sources: FHIR R4 references.html, resource.html#Meta, bundle.html#references.
 """
@@ -27,20 +25,23 @@ from consilium.gateway.charts.chart import Entry
 from consilium.ingest.validation.references import ABOUT
 
 ORIGIN: Final = "urn:consilium:origin"
-"""The extension of `meta` that says who wrote a resource, and which decision opened it."""
+"""The `meta` extension that identifies a resource's author and the access decision that allowed it."""
 UNCONFIRMED: Final = {
     "system": "urn:consilium:written",
     "code": "unconfirmed",
     "display": "Written without a known reason",
 }
-"""The tag of what nobody knows the reason of: no list of allergies or medicines is built from it alone."""
+"""Tags a record whose author had no known basis for writing it.
+
+Do not build allergy or medication lists from it alone.
+"""
 IDENTIFIED: Final = frozenset(
     {"Device", "HealthcareService", "Location", "Organization", "Practitioner", "PractitionerRole"}
 )
-"""Types that references name by an identifier, as in `Practitioner?identifier=system|value`."""
+"""Types that can be referenced by identifier, as in `Practitioner?identifier=system|value`."""
 
 _NAMED: Final = re.compile(rb'("(?:reference|url)"\s*:\s*)("(?:[^"\\]|\\.)*")')
-"""A member that may name a resource. No string can look like this from within: its quotes would be escaped."""
+"""Matches a `reference` or `url` member. It cannot match inside a string, in which the quotes would be escaped."""
 _RELATIVE: Final = re.compile(
     r"(?:.*/)?([A-Z][A-Za-z]+/[A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?"
 )
@@ -51,8 +52,7 @@ _encoder: Final = msgspec.json.Encoder(decimal_format="number")
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """A record as it was read. `first` is the oldest version of what it corrects, itself where it corrects nothing;
-    `number` counts the versions from 1."""
+    """A decrypted record. `first` is the id of its oldest version, and `number` counts its versions from 1."""
 
     record: bytes
     author: bytes
@@ -66,14 +66,14 @@ class Written:
     first: bytes = b""
     number: int = 1
     standing: bool = True
-    """Whether it is the newest version that stands."""
+    """Whether this is the current version."""
     notice: str | None = None
-    """What the law wants to go with it, wherever it goes."""
+    """A legal notice that must accompany the record, such as a prohibition on redisclosure."""
 
 
 @dataclass(slots=True)
 class Arranged:
-    """The entries of a chart, as `OpenChart` takes them."""
+    """A chart's current entries and older versions, as `OpenChart` takes them."""
 
     entries: list[Entry] = field(default_factory=list)
     older: dict[tuple[str, str], list[Entry]] = field(default_factory=dict)
@@ -81,7 +81,7 @@ class Arranged:
 
 @dataclass(slots=True)
 class _Part:
-    """A record, its members as they were written, and its id here."""
+    """A record with its raw JSON members and its id in the chart."""
 
     written: Written
     members: dict[str, msgspec.Raw]
@@ -90,8 +90,10 @@ class _Part:
 
 
 def arrange(chain_id: bytes, patient: bytes, own: bytes, found: Sequence[Written]) -> Arranged:
-    """The entries of a patient's chart, from its records in the order of recording; `own` is the institution that
-    reads. What is no JSON object becomes a Binary. Heavy for a large chart: not on the event loop."""
+    """Assemble a chart from records in recording order. `own` is the reading institution.
+
+    Records that are not FHIR resources become Binary resources. This is CPU-heavy, so run it off the event loop.
+    """
     parts = [_part(one) for one in found]
     _give_ids(parts, patient, own)
     names = _Names(parts, patient)
@@ -112,7 +114,7 @@ def arrange(chain_id: bytes, patient: bytes, own: bytes, found: Sequence[Written
 
 
 def nameless(patient: bytes) -> Entry:
-    """The Patient of a chart in which nobody wrote one, or none may be read: their id on the ledger, and no more."""
+    """Return a minimal Patient with only the ledger id, for a chart without a readable Patient resource."""
     identifier = patient.hex()
     resource = {
         "resourceType": "Patient",
@@ -134,17 +136,16 @@ def _part(one: Written) -> _Part:
 
 
 def _binary(one: Written) -> dict[str, msgspec.Raw]:
-    """What is no FHIR, such as a PDF, as it came."""
+    """Wrap a non-FHIR record, such as a PDF, in a Binary resource."""
     return {
         "resourceType": msgspec.Raw(b'"Binary"'),
         "contentType": msgspec.Raw(_encoder.encode(one.media_type)),
-        "data": msgspec.Raw(_encoder.encode(one.payload)),  # bytes are base64 in JSON
+        "data": msgspec.Raw(_encoder.encode(one.payload)),  # msgspec encodes bytes as base64.
     }
 
 
 def _give_ids(parts: Sequence[_Part], patient: bytes, own: bytes) -> None:
-    """The id of the oldest version. Where two versions stand beside each other, because the newer one is not confirmed,
-    that one has an id of its own."""
+    """Give each resource the id of its oldest version. An unconfirmed correction coexists under its own id."""
     taken: set[bytes] = set()
     for part in sorted(parts, key=lambda one: not one.written.confirmed):
         one = part.written
@@ -155,7 +156,7 @@ def _give_ids(parts: Sequence[_Part], patient: bytes, own: bytes) -> None:
         part.id = first.hex()
     persons = [one for one in parts if one.type == "Patient" and one.written.standing]
     if persons:
-        # the institution's own before others', then the newest
+        # Prefer a confirmed Patient, then the institution's own, then the newest.
         best = max(
             persons,
             key=lambda one: (one.written.confirmed, one.written.author == own, one.written.recorded_ms),
@@ -167,19 +168,19 @@ def _give_ids(parts: Sequence[_Part], patient: bytes, own: bytes) -> None:
 
 
 class _Names:
-    """What authors call the resources of a chart, and where that leads."""
+    """Maps each author's references to ids in the chart."""
 
     def __init__(self, parts: Sequence[_Part], patient: bytes) -> None:
         self._patient = f"Patient/{patient.hex()}"
         self._known: dict[tuple[bytes, str], str] = {}
-        # what is older, or not confirmed, never takes a name from what stands
+        # Current and confirmed versions come last, so that they win any conflict.
         for part in sorted(parts, key=lambda one: (one.written.standing, one.written.confirmed)):
             place = self._patient if part.type == "Patient" else f"{part.type}/{part.id}"
             for name in _names_of(part):
                 self._known[part.written.author, name] = place
 
     def place(self, author: bytes, reference: str) -> str | None:
-        """Where an author's reference leads in this chart, None where it leads elsewhere."""
+        """Resolve an author's reference, or return None if its target is not in the chart."""
         found = self._known.get((author, reference))
         if found is None and (match := _RELATIVE.fullmatch(reference)) is not None:
             found = self._known.get((author, match[1]))
@@ -195,7 +196,7 @@ class _Names:
         return self._known.get((author, f"{kind}?{given['identifier']}"))
 
     def of_person(self, reference: str) -> str | None:
-        """Whom a record is about is this patient, whether or not the chart has what the author wrote of them."""
+        """Resolve a subject reference to this chart's patient, even if the author's Patient resource is absent."""
         is_person = reference.startswith(("urn:", "Patient?")) or "Patient/" in reference
         return self._patient if is_person else None
 
@@ -244,13 +245,13 @@ def _entry(part: _Part, chain_id: bytes, names: _Names) -> Entry:
 
 
 def _mapped(raw: bytes, author: bytes, names: _Names, *, about: bool) -> bytes:
-    """A member whose references lead to the chart's own ids."""
+    """Rewrite the references in a raw JSON member to the chart's ids."""
 
     def lead(match: re.Match[bytes]) -> bytes:
         name = msgspec.json.decode(match[2])
         place = names.place(author, name)
         if match[1].startswith(b'"url"'):
-            # of an attachment; any other URL is no reference
+            # Only an attachment's URL to a Binary is a reference.
             place = place if place is not None and place.startswith("Binary/") else None
         elif place is None and about:
             place = names.of_person(name)
@@ -260,7 +261,7 @@ def _mapped(raw: bytes, author: bytes, names: _Names, *, about: bool) -> bytes:
 
 
 def _meta(one: Written, given: Any, chain_id: bytes) -> dict[str, Any]:
-    """The author's own, with version, time and origin of the endpoint's."""
+    """Return the author's `meta` with the endpoint's version, timestamp and origin."""
     meta: dict[str, Any] = dict(given) if isinstance(given, dict) else {}
     origin: list[dict[str, Any]] = [
         {"url": "author", "valueIdentifier": {"system": IDENTITY_SYSTEM, "value": one.author.hex()}},
@@ -272,7 +273,7 @@ def _meta(one: Written, given: Any, chain_id: bytes) -> dict[str, Any]:
         origin.append({"url": "decision", "valueString": f"{transaction.hex()}/{operation}"})
     if one.notice is not None:
         origin.append({"url": "notice", "valueString": one.notice})
-    # Who reads a resource and writes it back sends what was said of the version before: that is ours to say.
+    # A client that reads and then updates a resource sends back the old origin extension, so replace it.
     meta["extension"] = [*_others(meta, "extension", "url", ORIGIN), {"url": ORIGIN, "extension": origin}]
     meta["versionId"] = str(one.number)
     meta["lastUpdated"] = instant(one.recorded_ms)
@@ -283,6 +284,6 @@ def _meta(one: Written, given: Any, chain_id: bytes) -> dict[str, Any]:
 
 
 def _others(meta: Mapping[str, Any], name: str, key: str, own: str) -> list[Any]:
-    """What an author said in a list of `meta`, without what only the endpoint says."""
+    """Return the author's items in a `meta` list, without those reserved for the endpoint."""
     given = meta.get(name) or []
     return [one for one in given if not (isinstance(one, dict) and one.get(key) == own)]

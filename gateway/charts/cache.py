@@ -1,7 +1,7 @@
-"""The charts that are open: in memory, for as long as the decisions behind them stand.
+"""The in-memory cache of open charts, each valid until its access decisions expire.
 
-A chart is read once (`records`) for whoever asks at the same time. Being asked for does not make it last longer
-(`polling`). It is closed at once when something happens that may have ended a decision (`watching`).
+Concurrent requests share one read (`records`). Requests do not extend a chart's lifetime (`polling`). A chart is
+evicted as soon as an event may have ended one of its decisions (`watcher`).
 """
 
 from __future__ import annotations
@@ -27,46 +27,48 @@ PATIENTS_AT_ONCE: Final = 8
 OPEN_RETRY: Final = Retry(attempts=3)
 
 _Key = tuple[tuple[bytes, str, bytes | None], bytes]
-"""Whose chart it is, and of which patient."""
+"""A cache key: the requester's key and the patient."""
 
 
 @dataclass(slots=True)
 class _Kept:
-    """An open chart, and for whom it is."""
+    """A cached chart, with its reader and the reader's institution."""
 
     read: ReadChart
     reader: bytes
     institution: bytes
     is_behind: bool
-    """Whether there may be records that are not in it."""
+    """Whether newer records may be missing from the chart."""
 
 
 class Follower(Protocol):
-    """Something that is made of open charts, such as files, and ends with the decisions behind them. The methods are
-    called with those of `OpenCharts`."""
+    """A holder of data derived from open charts, such as exports. `OpenCharts` forwards its evictions to it."""
 
     @property
     def has_others(self) -> bool:
-        """Whether it has anything that a decision opened."""
+        """Whether it holds other institutions' records."""
         ...
 
     def close_ended(self) -> None:
-        """Forget what has ended by itself."""
+        """Discard expired data."""
         ...
 
     def close_of(self, concerned: bytes, *, erased: bool) -> None:
-        """Forget what others recorded of this patient, or for this reader or institution; of a patient some of whose
-        records were erased, all."""
+        """Discard other institutions' records that involve a patient, reader or institution, or all records if
+        `erased`.
+        """
         ...
 
     def close_others(self) -> None:
-        """Forget what others recorded."""
+        """Discard all records of other institutions."""
         ...
 
 
 class OpenCharts:
-    """Implements `chart.Charts`. `custodians` are the nodes that open what others recorded, this institution's own
-    among them. `memory_bytes_max` bounds what is kept."""
+    """The cache that implements `chart.Charts`, limited to `memory_bytes_max`.
+
+    `custodians` are the nodes that decrypt other institutions' records, including this institution's node.
+    """
 
     def __init__(
         self,
@@ -85,14 +87,14 @@ class OpenCharts:
         self._polls: Polls[_Key] = Polls()
         self.followers: list[Follower] = []
         self.is_told = True
-        """Whether somebody says when decisions end: else no chart of others is opened, or kept."""
+        """Whether revocation events are arriving. If not, other institutions' records are neither opened nor kept."""
         self._closed: Counter[bytes] = Counter()
-        """How often something ended what a patient, a reader or an institution had open, while charts are opened."""
+        """Counts evictions by patient, reader or institution while reads are in progress, to detect races."""
 
     # --- opening ----------------------------------------------------------------------------------------------------
 
     async def open(self, asker: Asker, patient: bytes) -> OpenChart:
-        """See `Charts`. Who asks at the same time shares the decision. Also raises Refused `gateway.ended`."""
+        """See `Charts`. Concurrent requests share one decision. Also raises Refused `gateway.ended`."""
         if asker.patient is not None and asker.patient != patient:
             raise Refused("gateway.denied")
         key = (asker.whose, patient)
@@ -155,7 +157,7 @@ class OpenCharts:
                 except Refused as refusal:
                     if refusal.code not in ENDED:
                         raise
-                    continue  # a custodian heard before us that the decision stands no more
+                    continue  # A custodian saw the revocation first, so request a new decision.
                 if before == [self._closed[one] for one in concerned]:
                     is_behind = read.is_behind or key in self._outdated
                     self._keep(key, _Kept(read, session.identity, institution, is_behind))
@@ -164,15 +166,17 @@ class OpenCharts:
             if not is_away(refusal):
                 raise
             before_it = self._standing(key)
-            if before_it is not None:  # it has what there was when it was opened
+            if before_it is not None:  # Fall back to the cached chart, which may lack newer records.
                 return before_it.read.chart
             raise Refused("gateway.unreachable", str(refusal)) from None
-        raise Refused("gateway.unreachable", "the patient's permissions change faster than the chart opens")
+        raise Refused(
+            "gateway.unreachable", "the patient's permissions kept changing while the chart was opened"
+        )
 
-    # --- keeping ----------------------------------------------------------------------------------------------------
+    # --- caching ------------------------------------------------------------------------------------------------------
 
     def _standing(self, key: _Key) -> _Kept | None:
-        """A chart that is open, and is now the one used last."""
+        """Return an unexpired cached chart and mark it as most recently used."""
         kept = self._kept.get(key)
         if kept is None:
             return None
@@ -189,18 +193,19 @@ class OpenCharts:
             self._forget(self._least_missed())
 
     def _least_missed(self) -> _Key:
-        """The chart that was not used for longest, of whoever has most in memory: an export of many closes its own, and
-        nobody else's."""
+        """Choose the least recently used chart of the requester who uses most memory, so that an export evicts only
+        its own.
+        """
         held: Counter[object] = Counter()
         for (whose, _), one in self._kept.items():
             held[whose] += one.read.bytes
-        *others, _ = self._kept  # never the one that was just opened
+        *others, _ = self._kept  # Never evict the chart that was just opened.
         most = max(held[whose] for whose, _ in others)
         return next(key for key in others if held[key[0]] == most)
 
     @property
     def memory_bytes(self) -> int:
-        """What the open charts take, by estimate."""
+        """The estimated memory use of all cached charts."""
         return sum(one.read.bytes for one in self._kept.values())
 
     def __len__(self) -> int:
@@ -208,7 +213,7 @@ class OpenCharts:
 
     @property
     def has_others(self) -> bool:
-        """Whether anything is open that a decision opened."""
+        """Whether any chart or listener holds other institutions' records."""
         return any(one.read.has_others for one in self._kept.values()) or any(
             one.has_others for one in self.followers
         )
@@ -216,7 +221,7 @@ class OpenCharts:
     # --- closing ----------------------------------------------------------------------------------------------------
 
     def close_ended(self) -> None:
-        """Forget the charts whose decision has ended."""
+        """Evict the charts whose decisions have expired."""
         now_ms = self._clock_ms()
         for key in [key for key, one in self._kept.items() if one.read.chart.until_ms <= now_ms]:
             self._end(key)
@@ -228,8 +233,7 @@ class OpenCharts:
         self._polls.ended(key)
 
     def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
-        """Forget the charts of this patient, or those that this reader or institution has open; also what is being
-        opened."""
+        """Evict the charts of a patient, reader or institution, and invalidate those being opened."""
         if self._opening:
             self._closed[concerned] += 1
         for key, one in list(self._kept.items()):
@@ -239,7 +243,7 @@ class OpenCharts:
             follower.close_of(concerned, erased=erased)
 
     def close_all(self) -> None:
-        """Forget all charts, and what is being opened."""
+        """Evict all charts, and invalidate those being opened."""
         self._closed.update(key[1] for key in self._opening)
         for key in list(self._kept):
             self._forget(key)
@@ -247,7 +251,7 @@ class OpenCharts:
             follower.close_others()
 
     def close_others(self) -> None:
-        """Nobody tells any more whether decisions stand: keep what is the institution's own, and nothing else."""
+        """Keep only the institution's own records, because revocations can no longer be detected."""
         self._closed.update(key[1] for key in self._opening)
         for key, one in list(self._kept.items()):
             own = one.read.without_others()
@@ -259,14 +263,14 @@ class OpenCharts:
             follower.close_others()
 
     def note_news(self, patient: bytes) -> None:
-        """There is more in a patient's chart than was read."""
+        """Mark a patient's cached charts as outdated after new records were committed."""
         self._outdated.update(key for key in self._opening if key[1] == patient)
         for key, one in self._kept.items():
             if key[1] == patient:
                 one.is_behind = True
 
     def is_behind(self, asker: Asker, patient: bytes) -> bool:
-        """Whether there may be records that are not in the asker's open chart."""
+        """Return whether the requester's cached chart is absent or may lack new records."""
         kept = self._kept.get((asker.whose, patient))
         return kept is None or kept.is_behind
 

@@ -1,8 +1,7 @@
-"""An open chart: what a decision opened, as FHIR resources that refer to each other.
+"""An open chart: the records that an access decision allowed, as linked FHIR resources.
 
-Authors write ids and references of their own, which mean nothing elsewhere and may be the same in two hospitals. So
-each resource has the id of its record here, and references within the chart lead to these ids. Nothing else is changed:
-the author's own bytes are one request away.
+Authors' ids can collide between hospitals, so each resource uses its record id and references are rewritten to
+match. The original bytes remain available through a separate request.
 """
 
 from __future__ import annotations
@@ -16,13 +15,18 @@ from consilium.gateway.core.requester import Asker
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Entry:
-    """One version of one resource.
+    """One version of one resource in a chart.
 
-    `resource` is as it is served, with `id`, `meta` and references of the endpoint's own; `original` is what the author
-    wrote. `record` and `author` are the ledger's ids, `recorded_ms` the block time. `decision` is the transaction and
-    operation that opened it; None for what the institution recorded itself. `body` is `resource` as JSON, digit by
-    digit as its author wrote it; empty where nobody made it. Build no list of allergies or medicines from what is not
-    `confirmed`: nobody knows why it was written.
+    Attributes:
+        resource: The resource as served, with the endpoint's `id`, `meta` and references.
+        original: The bytes that the author wrote.
+        record: The record's ledger id.
+        author: The author's ledger id.
+        recorded_ms: The block time of recording.
+        decision: The transaction and operation that allowed access, or None for the institution's own records.
+        body: `resource` as JSON with the author's decimal digits, or empty if it was not encoded.
+        confirmed: False if the author had no known basis for writing. Do not build allergy or medication lists
+            from unconfirmed entries.
     """
 
     type: str
@@ -40,9 +44,11 @@ class Entry:
 
 @dataclass(slots=True, eq=False)
 class OpenChart:
-    """The newest versions of what an asker may read of a patient, in the order of recording, until `until_ms` by block
-    time. `older` has the versions before, newest first, by type and id. `index` is what a search keeps for the next
-    one, and goes with the chart."""
+    """The current resources that a requester may read for one patient, in recording order.
+
+    The chart expires at block time `until_ms`. `older` holds earlier versions by type and id, newest first. `index`
+    caches search indexes for the chart's lifetime.
+    """
 
     patient: bytes
     entries: Sequence[Entry]
@@ -58,27 +64,30 @@ class OpenChart:
         return iter(self.entries)
 
     def find(self, resource_type: str, identifier: str) -> Entry | None:
-        """The newest version of a resource, or None."""
+        """Return the current version of a resource, or None."""
         return self._places.get((resource_type, identifier))
 
     def of_types(self, types: Iterable[str]) -> list[Entry]:
-        """All of these types, in the order of recording."""
+        """Return the resources of the given types, in recording order."""
         wanted = set(types)
         return [one for one in self.entries if one.type in wanted]
 
 
 class Charts(Protocol):
-    """The charts that askers have open. `keeping` has them."""
+    """Access to open charts, implemented by `cache.OpenCharts`."""
 
     async def open(self, asker: Asker, patient: bytes) -> OpenChart:
-        """The chart, from memory while its decision lasts, else after a new one. Raises Refused `gateway.denied`, which
-        does not tell whether there is something to read; `gateway.unreachable` where the network does not decide."""
+        """Return a chart from the cache, or request a new access decision.
+
+        Raises:
+            Refused: `gateway.denied`, which does not reveal whether records exist, or `gateway.unreachable`.
+        """
         ...
 
     async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
-        """Those of several patients that the asker may read, each decided and logged apart. Who denies is left out."""
+        """Open several charts, each decided and logged separately. Denied patients are omitted."""
         ...
 
     def opened(self, asker: Asker) -> list[OpenChart]:
-        """Those that the asker has open, the one used last first. Nothing is asked of anybody."""
+        """Return the requester's cached charts, most recently used first, without contacting the network."""
         ...

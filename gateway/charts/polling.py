@@ -1,9 +1,8 @@
-"""An application that polls keeps no chart open: once its decision has ended, a person has to ask.
+"""Prevent a polling application from renewing access to a chart after its decision expires.
 
-Nobody can see from a request who sent it. But who polls asks the same again and again, and people do not: so a question
-that was asked POLLED_MIN times of a chart that ended opens it no more. Any other question does, and reading the patient
-always does, which applications do when somebody opens a chart. A chart that was closed for another reason than its time
-is opened again by anybody.
+A request does not show whether a person sent it, but pollers repeat identical requests. A request that was sent
+POLLED_MIN times cannot reopen an expired chart. Any other request can, as can reading the Patient, which
+applications do when a user opens a chart. Any request can reopen a chart that was evicted for another reason.
 """
 
 from __future__ import annotations
@@ -17,42 +16,42 @@ from typing import Final, Generic, TypeVar
 from consilium.ledger.errors import Refused
 
 POLLED_MIN: Final = 4
-"""Who reloads a page twice is no machine."""
+"""High enough that a user who reloads a page twice is not treated as a poller."""
 QUESTIONS_MAX: Final = 256
-"""Different ones that are counted for a chart."""
+"""The maximum number of distinct requests counted per chart."""
 ENDED_MAX: Final = 10_000
-"""Charts that ended, of which this is remembered."""
+"""The maximum number of expired charts remembered."""
 MARK_BYTES: Final = 16
 
 QUESTION: Final[ContextVar[str]] = ContextVar("question", default="")
-"""What the request that is answered asks, the same each time that it is asked; empty for what no machine repeats."""
+"""The key that identifies repeats of the current request, or empty if it never counts as polling."""
 
 _K = TypeVar("_K", bound=Hashable)
 
 
 class Polls(Generic[_K]):
-    """How often each question was asked of each open chart, and which ones machines asked of charts that ended."""
+    """Counts repeated requests per open chart, and remembers the polled requests of expired charts."""
 
     def __init__(self) -> None:
         self._open: dict[_K, Counter[bytes]] = {}
         self._ended: OrderedDict[_K, frozenset[bytes]] = OrderedDict()
 
     def note(self, chart: _K) -> None:
-        """Somebody asks for an open chart."""
+        """Count the current request against an open chart."""
         counts = self._open.setdefault(chart, Counter())
         question = _mark(QUESTION.get())
         if question and (question in counts or len(counts) < QUESTIONS_MAX):
             counts[question] += 1
 
     def require_hand(self, chart: _K) -> None:
-        """Somebody asks for a chart that is not open. Raises Refused `gateway.ended` where that is a machine."""
+        """Raise Refused `gateway.ended` if the current request was polling this chart when it expired."""
         question = _mark(QUESTION.get())
         if question and question in self._ended.get(chart, ()):
             raise Refused("gateway.ended")
         self._ended.pop(chart, None)
 
     def ended(self, chart: _K) -> None:
-        """A chart's time is over."""
+        """Remember which requests were polling a chart that has expired."""
         polled = [
             question for question, times in self._open.pop(chart, Counter()).items() if times >= POLLED_MIN
         ]
@@ -62,12 +61,12 @@ class Polls(Generic[_K]):
             self._ended.popitem(last=False)
 
     def forget(self, chart: _K) -> None:
-        """A chart was closed for another reason."""
+        """Drop the counts of a chart that was evicted before it expired."""
         self._open.pop(chart, None)
 
 
 def _mark(question: str) -> bytes:
-    """By which a question is known again. What somebody searched a chart for is not kept longer than the chart."""
+    """Hash a request key, so that search terms are not retained after the chart expires."""
     return (
         blake2b(question.encode("utf-8", "surrogatepass"), digest_size=MARK_BYTES).digest()
         if question

@@ -1,10 +1,10 @@
-"""Reading a patient's records, and making a chart of them.
+"""Read a patient's records and assemble them into a chart.
 
-What the institution recorded itself its own node opens, without asking the ledger. For what others recorded the ledger
-decides, and the chart ends with the first of its decisions. What is recorded later comes in by decisions of its own.
+The institution's node decrypts its own records without a ledger decision. Other institutions' records need
+decisions, and the chart expires with the earliest. Later records get their own decisions.
 
-A denial says the same whether there is nothing, or nothing that this asker may read: where every record is denied the
-patient's compartments are asked for, as they are where there is no record.
+A denial must not reveal whether records exist, so the reader requests the patient's compartments both if every
+record is denied and if there are none.
 """
 
 from __future__ import annotations
@@ -28,30 +28,32 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_away
 
 PARSED_FACTOR: Final = 10
-"""A resource in memory takes so many times the bytes that its author wrote, with its index."""
+"""The estimated ratio of a resource's memory use, including its index, to its stored size."""
 CHART_BYTES_MIN: Final = 16 * 1024
 OPENING_S: Final = 20.0
-"""So long the network may take to decide, and custodians to answer."""
+"""The timeout for the access decision and the custodians' responses."""
 OUTAGES: Final = ("rpc.", "custodian.stale")
 """Prefixes of the errors of a custodian that may answer the next request."""
 
 Read = tuple[Opened, tuple[bytes, int] | None]
-"""A record, and the decision that opened it; None for the institution's own."""
+"""A decrypted record and the decision that allowed it, or None for the institution's own."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadChart:
-    """A chart, and the records that it was made of. `denied` are those that are not asked for again, and `is_behind`
-    says that there may be others that the network did not decide on."""
+    """A chart and its source records.
+
+    `denied` records are not requested again. `is_behind` means some may be missing.
+    """
 
     chart: OpenChart
     read: Sequence[Read]
     denied: frozenset[bytes] = frozenset()
     is_behind: bool = False
     bytes: int = field(init=False)
-    """What it takes in memory, by estimate."""
+    """The estimated memory use."""
     has_others: bool = field(init=False)
-    """Whether a decision opened any of it."""
+    """Whether it includes other institutions' records."""
 
     def __post_init__(self) -> None:
         size = CHART_BYTES_MIN + PARSED_FACTOR * sum(len(one.payload) for one, _ in self.read)
@@ -59,7 +61,7 @@ class ReadChart:
         object.__setattr__(self, "has_others", any(decision is not None for _, decision in self.read))
 
     def without_others(self) -> ReadChart | None:
-        """What the institution recorded itself, and None where that is nothing."""
+        """Return the chart with only the institution's own records, or None if there are none."""
         own = [one for one in self.read if one[1] is None]
         if not own or not self.has_others:
             return self if own else None
@@ -76,8 +78,11 @@ class ReadChart:
 
 @dataclass(slots=True)
 class _Found:
-    """What was opened on decisions, until when the first of them stands (None where nothing was allowed), and what is
-    not to be had. `is_incomplete` is true if a custodian's outage kept an allowed record from opening."""
+    """The result of reading other institutions' records.
+
+    `until_ms` is the earliest expiry of the decisions, or None if nothing was allowed. `is_incomplete` is true if a
+    custodian's outage kept an allowed record from opening.
+    """
 
     opened: list[Read] = field(default_factory=list)
     until_ms: int | None = None
@@ -86,7 +91,7 @@ class _Found:
 
 
 class ChartReader:
-    """`custodians` are the nodes that open what others recorded, this institution's own among them."""
+    """Reads charts. `custodians` are the nodes that decrypt other institutions' records, including the local node."""
 
     def __init__(self, custodians: Sequence[RpcClient], clock_ms: Callable[[], int]) -> None:
         self._custodians = custodians
@@ -95,8 +100,11 @@ class ChartReader:
     async def read(
         self, asker: Asker, patient: bytes, institution: bytes, before: ReadChart | None, *, is_told: bool
     ) -> ReadChart:
-        """The chart, or what there is beyond what was read `before`. Unless `is_told`, nothing of others is opened.
-        Raises Refused `gateway.denied`, `gateway.unreachable`."""
+        """Read a chart, reusing the records in `before`. Other institutions' records are read only if `is_told`.
+
+        Raises:
+            Refused: `gateway.denied` or `gateway.unreachable`.
+        """
         session = asker.session
         lines = await records_of(session.rpc, patient)
         shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
@@ -131,11 +139,13 @@ class ChartReader:
     async def _others(
         self, asker: Asker, patient: bytes, wanted: Sequence[bytes], *, alone: bool, is_told: bool
     ) -> _Found | Refused:
-        """What others recorded. Where nothing of it may be read, and the institution has nothing of its own (`alone`),
-        the compartments are asked for. A refusal is returned where the network does not decide."""
+        """Read other institutions' records. If the network is unavailable, return the error instead of raising it.
+
+        If none is allowed and the institution has no records of its own (`alone`), request the compartments.
+        """
         found = _Found()
         if not is_told and (wanted or alone):
-            return Refused("gateway.unreachable", "nobody tells whether decisions stand")
+            return Refused("gateway.unreachable", "revocations cannot be detected at present")
         try:
             async with asyncio.timeout(OPENING_S):
                 if wanted:
@@ -143,7 +153,7 @@ class ChartReader:
                 if found.until_ms is None and alone:
                     await _ask_for_all(asker, patient, found)
         except TimeoutError:
-            return Refused("gateway.unreachable", f"nothing was decided within {OPENING_S:g} s")
+            return Refused("gateway.unreachable", f"no access decision within {OPENING_S:g} s")
         except Refused as refusal:
             if not is_away(refusal):
                 raise
@@ -183,7 +193,7 @@ async def _own(asker: Asker, patient: bytes, wanted: Sequence[bytes]) -> Sequenc
 
 
 async def _ask_for_all(asker: Asker, patient: bytes, found: _Found) -> None:
-    """Ask for the patient's compartments: whether anything could be read stands in the log either way."""
+    """Request the patient's compartments, so that the attempt is logged whether or not records exist."""
     session = asker.session
     known = await session.state(records.PATIENTS, patient)
     if known is None:
@@ -209,10 +219,10 @@ def _written(
     standing: Collection[bytes],
     opened: Iterable[Read],
 ) -> list[Written]:
-    """What was opened, in the order of recording, with what the ledger says of it.
+    """Combine decrypted records with their ledger metadata, in recording order.
 
-    Versions are counted as far as they may be read, and what a hidden one has corrected is not shown: else numbers and
-    ids would tell of records that the asker must not know of.
+    Only readable versions are numbered, and a record is omitted if its current version is hidden. Otherwise version
+    numbers and ids would reveal records that the requester may not see.
     """
     read = {one.record: (one, decision) for one, decision in opened}
     later = {one.record: one.later for one in lines}
@@ -247,14 +257,14 @@ def _written(
 def _is_hidden_by(
     record: bytes, later: Mapping[bytes, bytes | None], standing: Collection[bytes], read: Collection[bytes]
 ) -> bool:
-    """Whether a record was corrected, and no version that stands may be read."""
+    """Return whether a record was superseded and no current version of it is readable."""
     return record not in standing and not any(
         one in standing and one in read for one in _chain(record, later)
     )
 
 
 def _chain(record: bytes, following: Mapping[bytes, bytes | None]) -> Iterator[bytes]:
-    """A record, and one version after the other from there."""
+    """Yield a record and the versions that `following` links to it."""
     found: bytes | None = record
     while found is not None:
         yield found

@@ -1,11 +1,10 @@
-"""Closing charts as soon as their decisions may have ended, by the ledger's events.
+"""Evict open charts when ledger events may have ended their access decisions.
 
-Which decision an event ends only the contract could tell, so a chart is closed whenever something happens to whom it
-concerns: its patient permits, forbids or is treated no more; its reader loses a key, a licence or a team. Who asks
-again is decided on anew.
+Only the contract could tell which decisions an event ends, so any relevant event about a patient (consent,
+treatment) or a reader (key, licence, team) evicts their charts. The next request gets a new decision.
 
-Silence is no good news. While anything of others is open, validators are asked every second whether this node has every
-block. Where a quorum does not say so, or events do not come, what others recorded is closed.
+The watcher fails closed. While other institutions' records are open, it asks the validators every second whether
+this node is in sync. Without a quorum or an event stream, it evicts those records.
 """
 
 from __future__ import annotations
@@ -36,11 +35,11 @@ from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.runtime.clock import monotonic_s
 
 LOST_S: Final = 1.0
-"""So long the events may stay away before others' records are closed."""
+"""How long the event stream may be down before other institutions' records are evicted."""
 ASKED_EVERY_S: Final = 1.0
 ANSWER_S: Final = 2.0
 CONFIRMED_S: Final = 4.0
-"""So old may the last word of a quorum be that this node has every block."""
+"""The maximum age of the quorum's last confirmation that this node is in sync."""
 NONCE_BYTES: Final = 16
 
 _ENDING: Final[tuple[EventKind, ...]] = (
@@ -61,16 +60,16 @@ _ENDING: Final[tuple[EventKind, ...]] = (
     sessions.ENDED,
     teams.LEFT,
 )
-"""What may end decisions about, or of, the first that the event names."""
+"""Events that may end the decisions of their first subject, whether patient or reader."""
 _FOR_ALL: Final = (settings.CHANGED, roles.ROLES_CHANGED)
-"""What may end anybody's."""
+"""Events that may end any decision."""
 _NEWS: Final = (records.COMPLETED, corrections.CORRECTED, writing.CONFIRMED_BY)
-"""What adds to the chart of the first that the event names."""
+"""Events that add records to the chart of their first subject."""
 KINDS: Final = tuple(one.name for one in (*_ENDING, *_FOR_ALL, *_NEWS))
 
 
 class Watch:
-    """Implements what the module says. `run` goes on until it is cancelled."""
+    """Watches ledger events and the node's sync status, and evicts charts accordingly."""
 
     def __init__(
         self,
@@ -85,11 +84,11 @@ class Watch:
         self._monotonic = monotonic
         self._hears = self._is_whole = False
         self.told = asyncio.Event()
-        """Once decisions can be relied on."""
+        """Set once revocations can be detected."""
         self._say()
 
     def _say(self) -> None:
-        """Tell the charts whether decisions can be relied on."""
+        """Tell the cache whether revocations can be detected."""
         self._charts.is_told = self._hears and self._is_whole
         if self._charts.is_told:
             self.told.set()
@@ -97,7 +96,7 @@ class Watch:
             self._charts.close_others()
 
     async def run(self) -> None:
-        """Follow the events, and ask whether none is missing."""
+        """Follow events and check the node's sync status until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow())
             group.create_task(self._follow_certified())
@@ -108,7 +107,7 @@ class Watch:
         while True:
             try:
                 height = int((await self._rpc.status())["height"])
-                # whatever is decided from here on will be heard of
+                # The subscription below covers every later block.
                 self._hears = True
                 self._say()
                 async for item in self._rpc.subscribe(Cursor(height + 1, -1), KINDS, give_up_s=LOST_S):
@@ -139,7 +138,7 @@ class Watch:
             self._charts.close_of(subjects[0], erased=kind == forgetting.CARRIED.name)
 
     async def _doubt(self) -> None:
-        """Ask whether anything was missed, as long as it matters."""
+        """Check with the validators that the node is in sync, while other institutions' records are open."""
         confirmed_s = -CONFIRMED_S
         while True:
             asked_s = self._monotonic()

@@ -1,9 +1,7 @@
-"""What changed on the hospital's server by Bulk Data: `$export` with `_since`, for all patients or a Group's.
+"""Fetch changes from the source server by Bulk Data `$export` with `_since`, for all patients or one Group.
 
-The server prepares files and is asked now and then whether it is done. The address where that is asked is kept, so that
-a process that is killed takes the same export up again. The next one begins where this one did by the server's own
-clock (`transactionTime`), once the road has every line of every file. An export that lacks a file, or a part of one,
-moves nothing: it is asked for anew.
+The status URL is stored, so a restarted process resumes the same export. The position advances to the export's
+`transactionTime` only after the queue has stored every line of every file. An incomplete export is requested again.
 
 Source: FHIR Bulk Data Access 2.0.0, export.html.
 """
@@ -48,7 +46,7 @@ _log: Final = structlog.get_logger("gateway")
 
 
 class Exporting:
-    """See the module."""
+    """Runs Bulk Data exports on the source server and submits their resources."""
 
     def __init__(self, asking: Asking, known: Known, handing: Handing, again: Again) -> None:
         self._asking = asking
@@ -57,8 +55,10 @@ class Exporting:
         self._again = again
 
     async def follow(self, types: Sequence[str] = ()) -> int:
-        """Take in what changed since the last export. Returns how much. Raises Refused `following.*`, and as
-        `Handing.take`."""
+        """Submit the changes since the last export and return their number.
+
+        Raises Refused `following.*`, or as `Handing.take`.
+        """
         status = await asyncio.to_thread(self._known.said, _RUNS, "")
         if not status:
             status = await self._begin(types)
@@ -69,7 +69,7 @@ class Exporting:
             if (until := moment(str(manifest.get("transactionTime")))) is not None:
                 await asyncio.to_thread(self._known.say, _SINCE, until.isoformat())
         except Refused as refusal:
-            if refusal.code == "following.bad_answer":  # another may be whole
+            if refusal.code == "following.bad_answer":  # Abandon this export, because a new one may succeed.
                 await asyncio.to_thread(self._known.say, _RUNS, "")
             raise
         await asyncio.to_thread(self._known.say, _RUNS, "")
@@ -77,7 +77,7 @@ class Exporting:
         return changed
 
     async def _begin(self, types: Sequence[str]) -> str:
-        """Ask for an export. Returns where its state is asked for."""
+        """Start an export and return its status URL."""
         source = self._asking.source
         asked = {"_outputFormat": NDJSON}
         if types:
@@ -89,24 +89,27 @@ class Exporting:
         answer = await self._asking.read(f"{where}?{urlencode(asked)}", headers=headers)
         if answer.status != 202 or "Content-Location" not in answer.headers:
             raise Refused(
-                "following.bad_answer", f"$export: status {answer.status}, and no address to ask at"
+                "following.bad_answer",
+                f"$export: status {answer.status} instead of 202 with a Content-Location header",
             )
         return source.within(answer.headers["Content-Location"], answer.url)
 
     async def _manifest(self, status: str) -> dict[str, Any]:
-        """The list of files, once they are there."""
+        """Poll the status URL until the export finishes, and return its manifest."""
         until_s = monotonic_s() + EXPORT_S_MAX
         attempts = POLL.schedule()
         while monotonic_s() < until_s:
             answer = await self._asking.read(status, headers={"Accept": "application/json"}, also=GONE)
             if answer.status in GONE:
-                raise Refused("following.bad_answer", "the server forgot the export that it was preparing")
+                raise Refused(
+                    "following.bad_answer", "the server no longer knows the export that was in progress"
+                )
             if answer.status != 202:
                 return json_of(answer, "")
             attempts.delay_s = _pause_s(answer, attempts.delay_s)
             await attempts.pause()
         raise Refused(
-            "following.bad_answer", f"an export was not done within {EXPORT_S_MAX / 3600:.0f} hours"
+            "following.bad_answer", f"the export did not finish within {EXPORT_S_MAX / 3600:.0f} hours"
         )
 
     async def _take(self, manifest: dict[str, Any]) -> int:
@@ -115,9 +118,9 @@ class Exporting:
         if errors := _files(manifest, "error"):
             _log.warning(
                 "following.export_has_errors", files=len(errors)
-            )  # what it lacks, a comparison finds
+            )  # Reconciliation will find the missing resources.
         changed, base = 0, self._asking.source.base
-        # What others refer to comes first, then the patients, then what is about them.
+        # Submit shared resources first, then patients, then their records.
         for one in sorted(output, key=lambda one: _rank(str(one.get("type")))):
             async for some in self._versions(one, has_token):
                 changed += await self._handing.take(some)
@@ -139,9 +142,7 @@ class Exporting:
         yield self._readable(some, file)
         said = file.get("count")
         if isinstance(said, int) and said > count:
-            raise Refused(
-                "following.bad_answer", f"a file of the export has {count} lines in place of {said}"
-            )
+            raise Refused("following.bad_answer", f"an export file has {count} lines instead of {said}")
 
     def _readable(self, lines: list[bytes], file: dict[str, Any]) -> list[Version]:
         found, unread = readable(lines, self._asking.source.base)
@@ -149,7 +150,7 @@ class Exporting:
         return found
 
     async def _lines(self, file: dict[str, Any], has_token: bool) -> AsyncIterator[bytes]:
-        """The lines of a file. One that breaks off is refused: what came of it is known again the next time."""
+        """Yield the lines of an export file. Truncation raises an error; a retry skips the lines already submitted."""
         address = self._asking.source.within(str(file.get("url", "")))
         rest, size = b"", 0
         async with self._asking.opened(address, headers={"Accept": NDJSON}, has_token=has_token) as answer:
@@ -160,12 +161,10 @@ class Exporting:
                     if line.strip():
                         yield line
                 if len(rest) > RESOURCE_BYTES_MAX or size > FILE_BYTES_MAX:
-                    raise Refused(
-                        "following.bad_answer", "a file of the export is too large, or has no lines"
-                    )
+                    raise Refused("following.bad_answer", "an export file or one of its lines is too large")
         if rest.strip():
             if not _is_whole(rest):
-                raise Refused("following.bad_answer", "a file of the export breaks off")
+                raise Refused("following.bad_answer", "an export file is truncated")
             yield rest
 
 
@@ -178,14 +177,14 @@ def _is_whole(line: bytes) -> bool:
 
 
 def _files(manifest: dict[str, Any], name: str) -> list[dict[str, Any]]:
-    """Raises Refused `following.bad_answer` where that is no list of files."""
+    """Return a file list from the manifest. Raises Refused `following.bad_answer` if it is malformed."""
     found = manifest.get(name) or []
     if (
         not isinstance(found, list)
         or len(found) > FILES_MAX
         or not all(isinstance(one, dict) for one in found)
     ):
-        raise Refused("following.bad_answer", f"the export's manifest has no list of files as {name}")
+        raise Refused("following.bad_answer", f"{name} in the export manifest is not a valid list of files")
     return found
 
 

@@ -1,6 +1,6 @@
-"""What the hospital's server can do, by its CapabilityStatement.
+"""Discover the source server's features from its CapabilityStatement.
 
-Many servers can more than theirs says, and some have none: what it does not mention is tried, and what fails is left.
+Some servers have no statement. The connector then tries every type and skips those that fail.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ _EXPORTS: Final = frozenset({"export", "group-export", "patient-export"})
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """`types` are those about patients that can be searched, Patient first; `histories` those whose deletions the
-    server tells, and `has_history` whether it tells all of them at one address."""
+    """The source server's features.
+
+    `types` are the searchable patient-related types, with Patient first. `histories` are the types with a
+    type-level history, and `has_history` means that there is a system-level one.
+    """
 
     types: tuple[str, ...]
     histories: frozenset[str] = frozenset()
@@ -32,19 +35,19 @@ class Served:
     has_export: bool = False
 
     def tells_deletions(self, kind: str) -> bool:
-        """Whether its history has what was deleted of a type."""
+        """Return whether the server's history reports deletions of this type."""
         return self.has_history or kind in self.histories
 
 
 async def served(asking: Asking) -> Served:
-    """Ask the server. Raises Refused `following.*`."""
+    """Fetch and parse the server's CapabilityStatement. Raises Refused `following.*`."""
     answer = await asking.read(f"{asking.source.base}/metadata", also=GONE)
     said = {} if answer.status in GONE else json_of(answer, "")
     if said.get("resourceType") != "CapabilityStatement":
-        said = {}  # a server that takes `metadata` for a type finds none of it
+        said = {}  # Some servers treat `metadata` as a resource type and return an empty search.
     release = said.get("fhirVersion")
     if isinstance(release, str) and not release.startswith(_RELEASES):
-        raise Refused("following.unsuited", f"it speaks FHIR {release[:20]}, and not {RELEASE}")
+        raise Refused("following.unsuited", f"the server uses FHIR {release[:20]}, not {RELEASE}")
     every = sorted(one for one in resource_types() if is_own(one))
     rest = next((one for one in parts(said.get("rest")) if one.get("mode", "server") == "server"), None)
     if rest is None:
@@ -65,7 +68,7 @@ async def served(asking: Asking) -> Served:
 
 
 def json_of(answer: Answer, kind: str) -> dict[str, Any]:
-    """A resource of this type. Raises Refused `following.bad_answer`."""
+    """Parse a response as a JSON object, of resource type `kind` if given. Raises Refused `following.bad_answer`."""
     try:
         found = msgspec.json.decode(answer.raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -76,7 +79,7 @@ def json_of(answer: Answer, kind: str) -> dict[str, Any]:
 
 
 def _ordered(types: list[str], wanted: tuple[str, ...]) -> tuple[str, ...]:
-    """A patient comes before what is about them."""
+    """Filter the types and put Patient first, because other records refer to it."""
     chosen = [one for one in types if not wanted or one in wanted or one == PATIENT]
     return tuple(sorted(chosen, key=lambda one: one != PATIENT))
 

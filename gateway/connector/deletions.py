@@ -1,6 +1,6 @@
-"""What was deleted on the hospital's server, where it has a history: `_history?_since=…`, for all types or for each.
+"""Detect deletions from the source server's `_history`, because searches do not show them.
 
-A search never shows what is gone. Each deletion is looked up once more: what was deleted may have been made anew.
+Each deleted resource is read again, in case it has been recreated.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ PAGES_MAX: Final = 100_000
 
 
 class Deletions:
-    """See the module."""
+    """Reads the server's history and submits its deletions."""
 
     def __init__(self, asking: Asking, known: Known, again: Again) -> None:
         self._asking = asking
@@ -32,7 +32,7 @@ class Deletions:
         self._again = again
 
     async def follow(self, served: Served) -> int:
-        """Take out what was deleted since the last time. Returns how much. Raises Refused `following.*`."""
+        """Submit the deletions since the last cycle and return their number. Raises Refused `following.*`."""
         return sum([await self._of(where, where in served.types) for where in _places(served)])
 
     async def _of(self, where: str, is_type: bool) -> int:
@@ -54,7 +54,7 @@ class Deletions:
                 break
             following = self._asking.source.within(page.next, answer.url)
             if following in read or len(read) == PAGES_MAX:
-                raise Refused("following.bad_answer", "the pages of its history do not end")
+                raise Refused("following.bad_answer", "the paging of the server's history does not end")
             read.add(following)
             answer = await self._asking.read(following)
         if began is not None:

@@ -1,8 +1,7 @@
-"""One request after another to the hospital's server, as it allows.
+"""The connector's HTTP client, with size limits, timeouts and retries.
 
-Every answer is bounded in bytes and time. Where the server is busy, away or restarting, the same is asked again after
-growing pauses, or when it says so (`Retry-After`), and somebody is told what is waited for. What only a person can mend
-is refused at once.
+Transient errors are retried with exponential backoff or after `Retry-After`, and each wait is reported. Errors that
+need an operator are raised immediately.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ ANSWER_S_MAX: Final = 600.0
 FILE_S_MAX: Final = 6 * 60 * 60.0
 REDIRECTS_MAX: Final = 5
 FAILS_MAX: Final = 4
-"""So often the same question is asked where the server fails at it."""
+"""The maximum number of attempts at a request that returns status 500."""
 BACKOFF: Final = Retry(first_s=1.0, max_s=300.0, jitter=(0.75, 1.25))
 RETRY_AFTER_S_MAX: Final = 3_600.0
 NOTHING: Final[Set[int]] = frozenset()
@@ -40,15 +39,15 @@ GONE: Final[Set[int]] = frozenset({404, 410})
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _BUSY: Final = frozenset({429, 503})
 _PASSING: Final = frozenset({"following.busy", "following.unreachable"})
-"""What may be over when the same is asked again."""
+"""The error codes that are retried."""
 
 Waits = Callable[[Refused | None, float], None]
-"""Is told why the next request waits, and for how many seconds; None once the server answers."""
+"""A callback that receives the error and delay before each retry, and None after recovery."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What the server said: 2xx, or what its asker takes besides. `url` is where it was found."""
+    """A response with a 2xx status or one that the caller accepts. `url` is the URL after redirects."""
 
     status: int
     raw: bytes
@@ -57,14 +56,14 @@ class Answer:
 
 
 class Fails(Refused):
-    """The server has a fault of its own. That may pass, or be the fate of one question."""
+    """The server returned status 500, which may be transient or specific to this request."""
 
     def __init__(self, detail: str) -> None:
         super().__init__("following.unreachable", detail)
 
 
 class Busy(Refused):
-    """The server asks for a pause."""
+    """The server returned status 429 or 503. `after_s` is the delay that it requested."""
 
     def __init__(self, detail: str, after_s: float) -> None:
         super().__init__("following.busy", detail)
@@ -72,7 +71,7 @@ class Busy(Refused):
 
 
 class Asking:
-    """See the module. `tries_max` is for who does not wait for ever."""
+    """An HTTP client for the source server. `tries_max` limits the attempts per request; 0 means no limit."""
 
     def __init__(
         self,
@@ -90,13 +89,13 @@ class Asking:
     async def read(
         self, address: str, *, also: Set[int] = NOTHING, headers: Mapping[str, str] | None = None
     ) -> Answer:
-        """What is at an address of the server's. A status of `also` is an answer too. Raises Refused `following.*`."""
+        """GET a URL and return the whole response. Statuses in `also` are not errors. Raises Refused `following.*`."""
         async with self.opened(address, also=also, headers=headers, within_s=ANSWER_S_MAX) as answer:
             raw = bytearray()
             async for part in answer.content.iter_any():
                 raw += part
                 if len(raw) > ANSWER_BYTES_MAX:
-                    raise Refused("following.bad_answer", f"an answer has more than {ANSWER_BYTES_MAX} bytes")
+                    raise Refused("following.bad_answer", f"the response exceeds {ANSWER_BYTES_MAX} bytes")
             return Answer(answer.status, bytes(raw), str(answer.url), answer.headers)
 
     @asynccontextmanager
@@ -109,7 +108,7 @@ class Asking:
         has_token: bool = True,
         within_s: float = FILE_S_MAX,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """As `read`, for who reads piece by piece. What breaks off then is the reader's to ask for again."""
+        """GET a URL like `read`, but stream the body. The caller must retry if the stream breaks."""
         async for attempt in BACKOFF.schedule():
             try:
                 answer = await self._once(
@@ -131,7 +130,7 @@ class Asking:
                 yield answer
 
     async def delete(self, address: str) -> None:
-        """Tell the server that it need not keep something. Nobody minds where that fails."""
+        """Send a best-effort DELETE request, ignoring connection errors."""
         headers = {} if self._login is None else await self._login.headers()
         with suppress(aiohttp.ClientError, TimeoutError):
             async with self._session.delete(
@@ -169,7 +168,7 @@ class Asking:
 
 
 def _refusal(answer: aiohttp.ClientResponse) -> Refused:
-    """Without what the server says in its own words: that may name a patient."""
+    """Convert an HTTP error status to an error. The body is omitted because it may identify a patient."""
     status = f"{answer.url.path}: status {answer.status}"
     if answer.status in _BUSY:
         return Busy(status, _retry_after_s(answer.headers))
@@ -183,7 +182,7 @@ def _refusal(answer: aiohttp.ClientResponse) -> Refused:
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float:
-    """Seconds, or a time by the server's own clock."""
+    """Parse `Retry-After`, which is either seconds or a date on the server's clock."""
     said = headers.get("Retry-After", "")
     if said.isascii() and said.isdigit():
         return min(float(said[:9]), RETRY_AFTER_S_MAX)
@@ -197,7 +196,7 @@ def _retry_after_s(headers: Mapping[str, str]) -> float:
 
 @contextmanager
 def _named() -> Iterator[None]:
-    """What fails on the way, in the catalogue's words."""
+    """Convert aiohttp exceptions to `following.*` errors."""
     try:
         yield
     except aiohttp.ClientSSLError as error:
@@ -206,4 +205,4 @@ def _named() -> Iterator[None]:
         why = os.strerror(error.os_error.errno) if error.os_error.errno else str(error.os_error)
         raise Refused("following.unreachable", f"{error.host}:{error.port}: {why}") from None
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise Refused("following.unreachable", str(error)[:300] or "no answer in time") from None
+        raise Refused("following.unreachable", str(error)[:300] or "the request timed out") from None

@@ -1,4 +1,4 @@
-"""Our key at the hospital's server: made here, kept in a file of mode 0600, and known there by its public half."""
+"""Create and load the connector's private key for SMART Backend Services. The key file has mode 0600."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ from consilium.runtime.files import create_secret, read_secret
 
 RSA_BITS_MIN: Final = 2_048
 ALGORITHMS: Final = {"EC": "ES384", "RSA": "RS384"}
-"""Those that SMART names, by the key's type."""
+"""The signature algorithms that SMART specifies, by key type."""
 
 PrivateKey = ECKey | RSAKey
 
 
 def make(path: Path) -> PrivateKey:
-    """A new key in a new file. Raises Refused `config.*`, FileExistsError."""
+    """Generate a P-384 key and write it to a new file. Raises Refused `config.*`, FileExistsError."""
     key = ECKey.generate_key("P-384", {"use": "sig", "alg": ALGORITHMS["EC"]}, auto_kid=True)
     create_secret(path, json.dumps(key.as_dict(private=True)))
     return key
 
 
 def read(path: Path) -> PrivateKey:
-    """A private key: as a JWK, a set with one, or PEM. Raises Refused `config.*`, `following.bad_source`."""
+    """Load a private key from a JWK, JWKS or PEM file. Raises Refused `config.*`, `following.bad_source`."""
     text = read_secret(path)
     try:
         key = _of_json(json.loads(text)) if text.startswith("{") else _of_pem(text.encode())
@@ -38,20 +38,20 @@ def read(path: Path) -> PrivateKey:
     if not isinstance(key, ECKey | RSAKey) or not key.is_private:
         raise _bad(path, "expected a private key, RSA or EC P-384")
     if isinstance(key, ECKey) and key.curve_name != "P-384":
-        raise _bad(path, f"a key on {key.curve_name}; SMART's algorithm ES384 needs P-384")
+        raise _bad(path, f"the key uses {key.curve_name}, but SMART's algorithm ES384 needs P-384")
     if isinstance(key, RSAKey) and key.raw_value.key_size < RSA_BITS_MIN:
         raise _bad(path, f"RSA with fewer than {RSA_BITS_MIN} bits")
     return key
 
 
 def public_set(key: PrivateKey) -> dict[str, Any]:
-    """What the hospital's server is to know."""
+    """Return the public JWKS to register at the source server."""
     said = {"use": "sig", "alg": ALGORITHMS[key.key_type]}
     return {"keys": [{**key.as_dict(private=False), **said}]}
 
 
 def _of_json(said: dict[str, Any]) -> Key:
-    """A key, or the one private key of a set."""
+    """Import a JWK, or the only private key of a JWKS."""
     (found,) = [one for one in said["keys"] if "d" in one] if "keys" in said else [said]
     return import_key(found)
 

@@ -1,4 +1,4 @@
-"""Who we are at the hospital's server: SMART Backend Services, with a key that only we have.
+"""Authenticate the connector at the source server with SMART Backend Services.
 
 Source: SMART App Launch 2.2.0, backend-services.html and client-confidential-asymmetric.html; RFC 7523.
 """
@@ -24,7 +24,7 @@ from consilium.runtime.clock import monotonic_s, wall_s
 
 ASSERTION_S: Final = 240
 TOKEN_S: Final = 300
-"""Where the server does not say how long a token is good."""
+"""The assumed token lifetime if the server omits `expires_in`."""
 SPARE_S: Final = 15
 SKEW_S: Final = 30
 _TIMES: Final = aiohttp.ClientTimeout(total=30.0)
@@ -32,7 +32,7 @@ _BEARER: Final = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 
 
 class Login:
-    """Gets a token when one is needed, and another before it ends."""
+    """Obtains an access token on demand and renews it before it expires."""
 
     def __init__(self, session: aiohttp.ClientSession, source: Source, key: PrivateKey) -> None:
         self._session = session
@@ -42,36 +42,40 @@ class Login:
         self._token = ""
         self._until_s = 0.0
         self._ahead_s = 0.0
-        """How far the server's clock is ahead of ours, where that is more than servers forgive."""
+        """The measured skew of the server's clock, set only if it is large enough to invalidate assertions."""
 
     async def headers(self) -> Mapping[str, str]:
-        """What a request says of who asks. Raises Refused `following.denied`, `following.unreachable`,
-        `following.elsewhere`."""
+        """Return the Authorization header, renewing the token if necessary.
+
+        Raises:
+            Refused: `following.denied`, `following.unreachable` or `following.elsewhere`.
+        """
         async with self._turn:
             if monotonic_s() >= self._until_s:
                 await self._renew()
         return {"Authorization": f"Bearer {self._token}"}
 
     def forget(self) -> None:
-        """The server does not take the token any more."""
+        """Discard the token after the server has rejected it."""
         self._until_s = 0.0
 
     async def _renew(self) -> None:
         address = self._source.token_url or await self._found()
         if not is_safe(address):
             raise Refused(
-                "following.bad_source", f"{address}: a token needs https://, or http:// on this computer"
+                "following.bad_source",
+                f"{address}: the token endpoint must use https://, or http:// on this computer",
             )
         began_s = monotonic_s()
         found = await self._ask(address)
         token, lasts_s = found.get("access_token"), found.get("expires_in", TOKEN_S)
         if not isinstance(token, str) or not token.isascii() or not token.isprintable():
-            raise Refused("following.denied", "the login gave no token")
+            raise Refused("following.denied", "the token response has no valid access_token")
         lasts_s = lasts_s if isinstance(lasts_s, int | float) and lasts_s > 0 else TOKEN_S
         self._token, self._until_s = token, began_s + max(lasts_s - SPARE_S, lasts_s / 2)
 
     async def _found(self) -> str:
-        """Where the server says that tokens are had."""
+        """Discover the token endpoint from the server's SMART configuration."""
         address = f"{self._source.base}/.well-known/smart-configuration"
         try:
             found = await Fetcher(self._session).json(address)
@@ -83,7 +87,7 @@ class Login:
         return self._source.within(said)
 
     async def _ask(self, address: str) -> dict[str, Any]:
-        """Once more with the server's own time, where its clock is far from ours."""
+        """Request a token, retrying once with the server's time if the clocks differ too much."""
         try:
             async with self._posted(address) as answer:
                 if answer.status not in (400, 401) or not self._learns_time(answer.headers):
@@ -106,7 +110,7 @@ class Login:
         return self._session.post(address, data=form, headers=headers, allow_redirects=False, timeout=_TIMES)
 
     def _learns_time(self, headers: Mapping[str, str]) -> bool:
-        """Whether the server's clock is another than was thought."""
+        """Update the clock skew from the Date header, and return whether it changed significantly."""
         try:
             ahead_s = parsedate_to_datetime(headers["Date"]).timestamp() - wall_s()
         except (KeyError, ValueError, TypeError):

@@ -1,4 +1,4 @@
-"""One page of what the hospital's server answers to a search or to a question for history."""
+"""Parse one page of a search or history Bundle from the source server."""
 
 from __future__ import annotations
 
@@ -44,25 +44,25 @@ _bundle_in: Final = msgspec.json.Decoder(_Bundle)
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """One page of an answer: what was found, what was deleted (in a history), and where the next page is."""
+    """A result page: its resources, the deleted references (in a history), and the next page's URL."""
 
     found: list[Version]
     deleted: list[str]
     next: str = ""
     itself: str = ""
-    """The question as the server understood it."""
+    """The `self` link, which shows the parameters that the server applied."""
     unread: int = 0
-    """Entries that nobody can read."""
+    """The number of entries that could not be parsed."""
 
 
 def page_of(raw: bytes, base: str) -> Page:
-    """Raises Refused `following.bad_answer`."""
+    """Parse a Bundle into a page. Raises Refused `following.bad_answer`."""
     try:
         bundle = _bundle_in.decode(raw.removeprefix(BYTE_ORDER_MARK))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise Refused("following.bad_answer", "expected a Bundle") from None
     if bundle.resourceType != "Bundle":
-        raise Refused("following.bad_answer", f"expected a Bundle, and not {bundle.resourceType[:40]}")
+        raise Refused("following.bad_answer", f"expected a Bundle, but received {bundle.resourceType[:40]}")
     deleted, raws = [], []
     for one in bundle.entry:
         if one.request is not None and one.request.method == "DELETE":

@@ -1,7 +1,7 @@
-"""What changed on the hospital's server, type by type, by searches.
+"""Poll the source server for changes, by searching each resource type.
 
-Each round begins a while before the last one ended (`OVERLAP_S`): what a server was still writing then has an earlier
-time, and shows later.
+Each cycle overlaps the previous one by `OVERLAP_S`, because a write that was in progress then becomes visible later
+with an earlier timestamp.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ OVERLAP_S: Final = 300
 
 
 class Polling:
-    """See the module."""
+    """Searches for changed resources and submits them."""
 
     def __init__(self, asking: Asking, known: Known, handing: Handing) -> None:
         self._asking = asking
@@ -27,7 +27,10 @@ class Polling:
         self._handing = handing
 
     async def poll(self, kind: str) -> int:
-        """Take in what changed of a type. Returns how much. Raises Refused `following.*`, and as `Handing.take`."""
+        """Submit the changes to one type and return their number.
+
+        Raises Refused `following.*`, or as `Handing.take`.
+        """
         place, taken = f"since {kind}", 0
         since = moment(await asyncio.to_thread(self._known.said, place, "")) or EVER
         search = Search(self._asking, kind, since - timedelta(seconds=OVERLAP_S) if since > EVER else EVER)

@@ -1,10 +1,8 @@
-"""Which resources there are on the hospital's server, by their ids: what is there no more, and what was missed.
+"""Compare the source server's resource ids with the local state, to find missed changes and deletions.
 
-It takes many questions, so a type is compared again only after ten times as long as it took, and not before SOON_S;
-where the server's history tells what was deleted, not before LATER_S.
-
-Where a great part of a type is missing at once, another database answers, or an emptied one, more likely than somebody
-deleted all that: then nothing is taken out until somebody confirms it.
+This is expensive, so a type is compared again only after ten times the last duration, and not before SOON_S
+(LATER_S if the server's history reports deletions). If a large share of a type disappears, a wrong or emptied
+database is more likely than real deletions, so nothing is withdrawn until an operator confirms it.
 """
 
 from __future__ import annotations
@@ -25,12 +23,12 @@ SOON_S: Final = 600.0
 LATER_S: Final = 6 * 60 * 60.0
 TIMES_LONGER: Final = 10
 GONE_MAX: Final = 100
-"""So many may be missing at once, however few there were; more are an accident where they are a GONE_PART of all."""
+"""Deletions need confirmation if they exceed both this number and 1/GONE_PART of the type's resources."""
 GONE_PART: Final = 5
 
 
 class Comparing:
-    """See the module. `is_confirmed`: what is missing is gone, however much it is."""
+    """Reconciles resource ids. `is_confirmed` allows mass deletions."""
 
     def __init__(
         self, asking: Asking, known: Known, handing: Handing, again: Again, *, is_confirmed: bool = False
@@ -42,12 +40,15 @@ class Comparing:
         self._is_confirmed = is_confirmed
 
     async def is_due(self, kind: str) -> bool:
-        """Whether a type is to be compared."""
+        """Return whether a type is due for reconciliation."""
         return bool(wall_s() >= await asyncio.to_thread(self._known.said, f"compare {kind}", 0.0))
 
     async def compare(self, kind: str, every_s: float = SOON_S) -> int:
-        """Take out what is gone, and take in what was missed. Returns how much. Raises Refused `following.*`, and as
-        `Handing.take`."""
+        """Submit a type's missed changes and deletions, and return their number.
+
+        Raises:
+            Refused: `following.*`, or as `Handing.take`.
+        """
         began_s, changed = wall_s(), 0
         await asyncio.to_thread(self._known.meet_anew)
         async for page in Search(self._asking, kind, _elements="id,meta").pages():
@@ -60,7 +61,7 @@ class Comparing:
         return changed
 
     async def _missed(self, page: Page) -> list[str]:
-        """What never came, or came as another version."""
+        """Return the resources on a page that are new or differ from the submitted version."""
         known = await asyncio.to_thread(self._known.find, [one.name for one in page.found])
         missed = []
         for one in page.found:

@@ -1,7 +1,6 @@
-"""What records refer to and nobody's chart has by itself: practitioners, medicines, places, the text of a document.
+"""Fetch and cache the shared resources that records reference: practitioners, medications, locations, binaries.
 
-It goes with the records, else a reader learns that a medicine was prescribed and not which. What the server sent last
-stays in memory; the rest is asked for.
+They are submitted with the records. Otherwise a reader would see a prescription without its medication.
 """
 
 from __future__ import annotations
@@ -17,15 +16,15 @@ from consilium.ledger.errors import Refused
 KEPT_BYTES_MAX: Final = 64 * 1024 * 1024
 GIVEN_MAX: Final = 200_000
 STEPS_MAX: Final = 3
-"""From a prescription to the medicine, to who makes it."""
+"""The maximum reference depth, as from a prescription to its medication to the manufacturer."""
 ONE_MAX: Final = 500
-"""For the records of one delivery."""
+"""The maximum number of shared resources per batch."""
 _ABSENT: Final = frozenset({400, 403, 404, 405, 410, 501})
 _NEVER: Final = frozenset({"Bundle", "Group"})
 
 
 class Beside:
-    """See the module."""
+    """An LRU cache of shared resources, which tracks those already submitted for each patient."""
 
     def __init__(self, asking: Asking) -> None:
         self._asking = asking
@@ -34,11 +33,11 @@ class Beside:
         self._given: OrderedDict[tuple[str, str, bytes], None] = OrderedDict()
 
     def keep(self, one: Version) -> None:
-        """The server sent it, and records may refer to it."""
+        """Cache a resource that the server returned."""
         self._put(one.name, one)
 
     async def of(self, patient: str, records: Iterable[Version]) -> list[Version]:
-        """What goes with a patient's records, and did not go with earlier ones."""
+        """Return the shared resources that these records need and that were not yet submitted for the patient."""
         wanted = list(dict.fromkeys(name for one in records for name in one.links))
         met: dict[str, Version] = {}
         for _ in range(STEPS_MAX):
@@ -49,13 +48,16 @@ class Beside:
         return [one for one in met.values() if (patient, one.name, _mark(one)) not in self._given]
 
     def given(self, patient: str, went: Iterable[Version]) -> None:
-        """They went with a patient's records."""
+        """Record that these shared resources were submitted for a patient."""
         self._given.update(dict.fromkeys((patient, one.name, _mark(one)) for one in went))
         while len(self._given) > GIVEN_MAX:
             self._given.popitem(last=False)
 
     async def find(self, name: str) -> Version | None:
-        """What the server has under this name, if it shows it. Raises Refused `following.*`."""
+        """Return a resource from the cache or the server, or None if it is unavailable.
+
+        Raises Refused `following.*`.
+        """
         if name in self._kept:
             self._kept.move_to_end(name)
             return self._kept[name]

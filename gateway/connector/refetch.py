@@ -1,6 +1,6 @@
-"""Single resources, read once more: what was deleted, held or refused before, or may have become another patient's.
+"""Re-read individual resources that were deleted, held or rejected, or that may have moved to another patient.
 
-Whether something is gone is asked at its own address: a list that lacks it may have been read while it changed.
+A deletion is confirmed at the resource's own URL, because a list can miss resources that change during paging.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from consilium.ledger.errors import Refused
 AT_ONCE: Final = 8
 TOGETHER: Final = 200
 _HIDDEN: Final = frozenset({400, 403, 405, 501})
-"""What a server says that shows resources in lists only."""
+"""The statuses returned by servers that support search but not read."""
 
 
 class Again:
-    """See the module."""
+    """Re-reads resources by reference and submits their current state."""
 
     def __init__(self, asking: Asking, known: Known, handing: Handing) -> None:
         self._asking = asking
@@ -31,9 +31,13 @@ class Again:
         self._turns = asyncio.Semaphore(AT_ONCE)
 
     async def look(self, names: Sequence[str], *, is_told_gone: bool = False) -> int:
-        """Take in what is there under these names, and take out what is not. `is_told_gone`: the server itself said so,
-        which counts where it does not show them. Returns how much changed. Raises Refused `following.*`, and as
-        `Handing.take`."""
+        """Submit the current version or the deletion of each resource, and return the number of changes.
+
+        With `is_told_gone`, the server has reported the deletions, so unreadable resources also count as deleted.
+
+        Raises:
+            Refused: `following.*`, or as `Handing.take`.
+        """
         changed = 0
         for start in range(0, len(names), TOGETHER):
             some = names[start : start + TOGETHER]
@@ -46,11 +50,11 @@ class Again:
         return changed
 
     async def unsettled(self) -> int:
-        """What was held or refused: its patient may have come back, or somebody mended it."""
+        """Retry held and rejected resources, because an opt-out may have ended or an error may have been fixed."""
         return await self._all(self._known.unsettled)
 
     async def of(self, patient: str) -> int:
-        """All that a patient has: the hospital gave that patient up for another one."""
+        """Re-read all resources of a patient who was merged into another."""
         return await self._all(lambda after, most: self._known.of(patient, after, most))
 
     async def _all(self, listed: Callable[[str, int], list[Thing]]) -> int:
@@ -61,7 +65,7 @@ class Again:
         return changed
 
     async def _read(self, name: str) -> Version | bool | None:
-        """None where it is gone, False where the server does not say."""
+        """Read a resource. Return None if it was deleted, or False if the server does not reveal its state."""
         async with self._turns:
             answer = await self._asking.read(f"{self._asking.source.base}/{name}", also=GONE | _HIDDEN)
         if answer.status in GONE:

@@ -1,7 +1,7 @@
-"""Following a server, one round after another: who stays out, what changed, what was deleted, and now and then all ids.
+"""Run the connector's sync cycles: opt-out lists, deletions, changes and periodic reconciliation.
 
-A fault ends the round, and the next begins where this one was, after a growing pause. A type that the server does not
-show to us is left out, and named.
+An error ends the cycle, and the next one resumes from the same position after a backoff. A type that the server
+denies is skipped and reported.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_s
 
 _OF_TYPE: Final = frozenset({"following.bad_answer", "following.denied", "following.many_gone"})
-"""What one type may be refused with while others are shown."""
+"""Errors that affect one resource type and do not stop the cycle."""
 _log: Final = structlog.get_logger("gateway")
 
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """What a round consists of."""
+    """The components that a sync cycle uses."""
 
     asking: Asking
     known: Known
@@ -49,7 +49,7 @@ class Parts:
 
 
 class Rounds:
-    """See the module."""
+    """Runs the sync cycles for one source server."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
@@ -58,7 +58,7 @@ class Rounds:
         self._left_out: dict[str, Refused] = {}
 
     async def run(self) -> None:
-        """Follow for ever."""
+        """Run sync cycles until cancelled."""
         backoff, failures = BACKOFF._replace(jitter=None), 0
         while True:
             began_s = monotonic_s()
@@ -73,12 +73,12 @@ class Rounds:
                 self._served = None
             else:
                 failures = 0
-                # An export takes the server long: it gets as much time for itself.
+                # Exports are expensive, so let the server rest for at least as long as the cycle took.
                 took_s = monotonic_s() - began_s
                 await asyncio.sleep(max(self._parts.asking.source.every_s, took_s))
 
     async def once(self) -> int:
-        """One round. Returns how much changed. Raises Refused where the server, the road or the disk do not let it."""
+        """Run one cycle and return the number of changes. Raises Refused if the server, queue or disk fails."""
         parts, source = self._parts, self._parts.asking.source
         if self._served is None:
             self._served = await served(parts.asking)
@@ -90,7 +90,7 @@ class Rounds:
             changed += await parts.exporting.follow(source.types)
         else:
             if not can.types:
-                raise Refused("following.unsuited", "it has neither $export nor searches")
+                raise Refused("following.unsuited", "the server supports neither $export nor search")
             changed += await self._each(can.types, parts.polling.poll, all_fail=True)
         changed += await self._merges()
         if came_back or wall_s() >= await asyncio.to_thread(parts.known.said, "again", 0.0):
@@ -106,8 +106,11 @@ class Rounds:
         return changed
 
     async def settle(self) -> None:
-        """Wait until the ledger has decided on all that was ever handed over, and learn how. Raises Refused as
-        `Handing.settle`, and the status keeps why."""
+        """Wait until the ledger has recorded or rejected every submitted batch.
+
+        Raises:
+            Refused: As `Handing.settle`. The error is also stored in the status.
+        """
         try:
             await self._parts.handing.settle()
         except Refused as refusal:
@@ -133,7 +136,7 @@ class Rounds:
         return changed
 
     async def _merges(self) -> int:
-        """What a patient had whom the hospital gave up for another one may be that one's by now."""
+        """Re-read the resources of merged patients, which may now belong to the surviving patient."""
         fresh = [one for one in self._parts.handing.told.merged if one not in self._merged]
         changed = sum([await self._parts.again.of(patient) for patient in fresh])
         self._merged.update(fresh)

@@ -1,10 +1,9 @@
-"""All pages of a search for one type, the oldest change first, though the server's resources change meanwhile.
+"""Page through a search in order of `_lastUpdated`, without missing resources that change meanwhile.
 
-The time is the server's own, as its resources have it, so no clock of ours plays a part. A resource that changes moves
-to a later page, and another slides over the edge of a page that was read. So the next page is not the server's *next*,
-but what is there since the last resource that came; *next* is followed only through resources of one and the same time,
-and where a server sorts or filters otherwise than it was asked. Some name no next page: they are asked until nothing
-comes.
+Only the server's timestamps are used. A concurrent update shifts other resources across page boundaries, so each
+page is requested from the last timestamp seen. The `next` link is followed only among resources with the same
+timestamp, or if the server ignores the sort or filter. Servers without `next` links are queried until no new
+results arrive.
 """
 
 from __future__ import annotations
@@ -22,23 +21,23 @@ from consilium.ledger.errors import Refused
 
 PAGE_ENTRIES: Final = 500
 PAGE_ENTRIES_MAX: Final = 16_000
-"""Where more resources than a page has are of one time, and the server names no next page."""
+"""The page size grows up to this limit if many resources share a timestamp and there is no `next` link."""
 PAGES_MAX: Final = 1_000_000
 IDLE_PAGES_MAX: Final = 20
-"""One after the other that have nothing new, and name a next one."""
+"""The maximum number of consecutive pages that have a `next` link but no new resources."""
 SLACK_S: Final = 1
-"""Servers round the times that they show."""
+"""A tolerance for servers that round their timestamps."""
 EVER: Final = datetime(1, 1, 2, tzinfo=UTC)
-"""Before all resources."""
+"""A time earlier than any resource."""
 
 
 class Search:
-    """See the module. `since` is the time from which on changes are wanted; the server is asked for `asked` besides."""
+    """A paged search for the resources of one type changed since `since`. `asked` holds extra search parameters."""
 
     def __init__(self, asking: Asking, kind: str, since: datetime = EVER, **asked: str) -> None:
         self.newest = EVER
         self.is_sorted = True
-        """Whether the server does as it was asked: the oldest first, and nothing older."""
+        """Whether the server has honoured the sort order and the time filter so far."""
         self._asking = asking
         self._kind = kind
         self._lower = since
@@ -48,24 +47,26 @@ class Search:
         self._names: set[str] = set()
         self._has_news = False
         self._is_long = False
-        """Whether the last page has more than what would be read again by asking from its end on."""
+        """Whether the last page spans more than SLACK_S, so that paging by time makes progress."""
         self._idle = 0
         self._addresses: set[str] = set()
 
     @property
     def reached(self) -> datetime:
-        """The time up to which nothing is missing. Where pages come in no order, what changed while they were read may
-        be on one that was read before."""
+        """The time up to which all changes were seen.
+
+        Unsorted results are complete only up to the start of the search.
+        """
         return self.newest if self.is_sorted or self._began is None else min(self.newest, self._began)
 
     async def pages(self) -> AsyncIterator[Page]:
-        """Raises Refused `following.*`, also where the pages do not end."""
+        """Yield the result pages. Raises Refused `following.*`, including for endless paging."""
         address: str | None = self._address()
         for _ in range(PAGES_MAX):
             if address is None:
                 return
             answer = await self._asking.read(address, also=frozenset({400} if "_sort" in self._asked else ()))
-            if answer.status == 400:  # it cannot sort
+            if answer.status == 400:  # The server does not support `_sort`.
                 del self._asked["_sort"]
                 self.is_sorted = False
                 address = self._address()
@@ -100,11 +101,11 @@ class Search:
         self._names = found
 
     def _next(self, page: Page, answer: Answer) -> str | None:
-        """Where the next page is. Raises Refused `following.bad_answer` where that leads nowhere."""
+        """Return the next page's URL, or None at the end. Raises Refused `following.bad_answer` if paging is stuck."""
         if page.next:
             self._idle = 0 if self._has_news else self._idle + 1
             if self._idle > IDLE_PAGES_MAX:
-                told = f"{IDLE_PAGES_MAX} pages one after the other had nothing new"
+                told = f"{IDLE_PAGES_MAX} consecutive pages had no new resources"
                 raise Refused("following.bad_answer", f"{self._kind}: {told}")
         if self._has_news and (self._is_long or not page.next) and self._jumps():
             self._addresses.clear()
@@ -113,7 +114,7 @@ class Search:
             address = self._asking.source.within(page.next, answer.url)
             if address in self._addresses:
                 raise Refused(
-                    "following.bad_answer", f"{self._kind}: its next page leads back to an earlier one"
+                    "following.bad_answer", f"{self._kind}: the next link leads back to an earlier page"
                 )
             self._addresses.add(address)
             return address
@@ -123,7 +124,7 @@ class Search:
         return None
 
     def _jumps(self) -> bool:
-        """Whether the next page is asked for by time, from `_lower` on."""
+        """Advance the lower time bound if possible, and return whether it moved."""
         lower = self.newest - timedelta(seconds=SLACK_S) if self.newest > EVER else EVER
         if not self.is_sorted or lower <= self._lower:
             return False
@@ -132,7 +133,7 @@ class Search:
 
 
 def moment(said: str) -> datetime | None:
-    """A time as a resource has it; None where it is none."""
+    """Parse a timestamp with a time zone, or return None if it is invalid."""
     try:
         found = dates.parse_datetime(said)
     except ValueError:
@@ -141,7 +142,7 @@ def moment(said: str) -> datetime | None:
 
 
 def server_time(answer: Answer) -> datetime | None:
-    """When the server answered, by its own clock."""
+    """Return the time in a response's Date header, or None."""
     try:
         return parsedate_to_datetime(answer.headers["Date"])
     except (KeyError, ValueError):

@@ -1,4 +1,4 @@
-"""The hospital's server as its operator names it, and where that may send us."""
+"""The connector's settings for one source server, and the hosts to which it may be redirected."""
 
 from __future__ import annotations
 
@@ -17,11 +17,15 @@ By = Literal["auto", "export", "search"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Source:
-    """A server and how it is followed.
+    """A source FHIR server and its sync settings.
 
-    `client_id` and `key` are who we are there; without them nobody logs in. `hosts` are others that it may send us to,
-    for tokens and files. Of a `group` (`Group/7`) only the patients are taken in, and nobody whom a list of `opted_out`
-    names. `types` are those followed, all without any."""
+    Attributes:
+        client_id: The SMART client id. Without it and `key`, requests are unauthenticated.
+        hosts: Additional hosts that may serve tokens and files.
+        group: If set (`Group/7`), only this Group's patients are imported.
+        opted_out: Lists of patients who must not be imported.
+        types: The resource types to sync. If empty, all are synced.
+    """
 
     url: str
     client_id: str = ""
@@ -36,13 +40,13 @@ class Source:
     every_s: float = EVERY_S
 
     def __post_init__(self) -> None:
-        """Raises Refused `following.bad_source`."""
+        """Validate the settings. Raises Refused `following.bad_source`."""
         if not _is_base(self.url):
             raise _bad(f"{self.url}: expected an address such as https://ehr.st-anna.example/fhir")
         if bool(self.client_id) != (self.key is not None):
-            raise _bad("who logs in has a client id and a key")
+            raise _bad("a client id and a key must be given together")
         if self.key is not None and not is_safe(self.url):
-            raise _bad(f"{self.url}: whoever logs in needs https://, or http:// on this computer")
+            raise _bad(f"{self.url}: authentication requires https://, or http:// on this computer")
         if "" in self.opted_out:
             raise _bad("the name of an opt-out list is empty: expected a name such as Group/7")
         for name in (self.group, *self.opted_out):
@@ -50,28 +54,32 @@ class Source:
             if name and (kind not in ("Group", "List") or not identifier or "/" in identifier):
                 raise _bad(f"{name}: expected a list of patients, such as Group/7")
         if self.group.startswith("List"):
-            raise _bad(f"{self.group}: a Group can be exported, and a List only names who opted out")
+            raise _bad(f"{self.group}: select patients with a Group; a List can be used only for opt-outs")
 
     @property
     def base(self) -> str:
-        """The address below which its resources are."""
+        """The server's base URL, without a trailing slash."""
         return self.url.rstrip("/")
 
     def within(self, address: str, seen_from: str = "") -> str:
-        """An address that the server names, as a whole one. Raises Refused `following.elsewhere` where it leads to a
-        host that nobody named: a token and questions about patients would go there."""
+        """Resolve a URL from the server to an absolute one.
+
+        Raises:
+            Refused: `following.elsewhere` if its host is not configured, because tokens and patient queries would
+                leak.
+        """
         found = urljoin(seen_from or f"{self.base}/", address)
         try:
             is_ours = self.is_own(found) or (is_safe(found) and _origin(found)[1] in self.hosts)
         except ValueError:
             is_ours = False
         if not is_ours:
-            told = f"it sends us to {urlsplit(found).netloc or 'no address'}"
+            told = f"the server referred to {urlsplit(found).netloc or 'no address'}"
             raise Refused("following.elsewhere", told)
         return found
 
     def is_own(self, address: str) -> bool:
-        """Whether a whole address is the server's own. Raises ValueError where it is none."""
+        """Return whether an absolute URL has the server's origin. Raises ValueError if it is invalid."""
         return _origin(address) == _origin(self.base)
 
 

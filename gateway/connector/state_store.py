@@ -1,8 +1,8 @@
-"""What came from a hospital's server before, and how far it was read: one SQLite file for each server.
+"""The connector's sync state: one SQLite database per source server.
 
-It has what the server calls its resources, whose they are there, and marks of their versions, under a secret of the
-institution's; nothing of what they say. A version counts as taken only once the road has it. But its name is written
-before it leaves: were the process killed in between and the resource deleted meanwhile, nobody would take it out.
+It holds resource references, their patients and keyed hashes of their versions, but no content. A version counts as
+submitted only after the queue has stored it. Its reference is written beforehand, so that a deletion is still
+detected if the process crashes in between.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from consilium.ledger.errors import Refused
 
 FOLDER: Final = "following"
-"""In the node's `data`: a folder for each server."""
+"""The folder inside the node's `data` folder that has a subfolder for each server."""
 KNOWN_FILE: Final = "known.sqlite"
 KNOWN_MODE: Final = 0o600
 LOCK_TIMEOUT_S: Final = 10.0
@@ -41,19 +41,22 @@ _UNMET: Final = "name NOT IN (SELECT name FROM met)"
 
 
 class Fate(IntEnum):
-    """What became of a resource here."""
+    """The sync status of a resource."""
 
     TAKEN = 0
     HELD = 1
-    """Its patient opted out."""
+    """The patient is excluded, for example by an opt-out."""
     REFUSED = 2
     GONE = 3
     LEAVING = 4
-    """It is being handed over: the road may have it or not."""
+    """Submission has started, and the queue may or may not have the resource."""
 
 
 class Thing(NamedTuple):
-    """A resource of the server's. `mark` is that of the version that came last, `times` counts what was handed over."""
+    """The state of one source resource.
+
+    `mark` is the hash of its latest version, and `times` counts its submissions.
+    """
 
     name: str
     patient: str
@@ -63,13 +66,12 @@ class Thing(NamedTuple):
 
     @property
     def is_there(self) -> bool:
-        """Whether the road may have a version of it that stands."""
+        """Whether the queue may hold an active version of the resource."""
         return self.fate is Fate.LEAVING or (self.times > 0 and self.fate is not Fate.GONE)
 
 
 class Known:
-    """See the module. Methods block for the disk, and may be called from any thread. They raise Refused
-    `following.unusable`."""
+    """The sync state database. Methods are thread-safe, block, and raise Refused `following.unusable`."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / KNOWN_FILE
@@ -79,18 +81,18 @@ class Known:
             self._table = sqlite3.connect(
                 self._path, timeout=LOCK_TIMEOUT_S, check_same_thread=False, isolation_level=None
             )
-            # After a power failure the last rows may be missing, never earlier ones alone: what they say comes again.
+            # A power failure can lose only the latest writes, and their resources are then fetched again.
             for said in ("journal_mode = WAL", "synchronous = NORMAL"):
                 self._table.execute(f"PRAGMA {said}")
             self._table.executescript(_TABLES)
 
     def close(self) -> None:
-        """Give the file back."""
+        """Close the database."""
         with self._lock:
             self._table.close()
 
     def find(self, names: Iterable[str]) -> dict[str, Thing]:
-        """Those that came before."""
+        """Return the stored state of the given references, omitting unknown ones."""
         asked, found = list(names), {}
         with self._open() as table:
             for start in range(0, len(asked), ASKED_AT_ONCE):
@@ -101,7 +103,7 @@ class Known:
         return found
 
     def note(self, things: Sequence[Thing], delivery: bytes = b"") -> None:
-        """This became of them; a `delivery` that the road has of them is not decided on yet."""
+        """Store resource states. If `delivery` is given, also track that batch as pending."""
         with self._open() as table:
             table.execute("BEGIN IMMEDIATE")
             table.executemany("INSERT OR REPLACE INTO thing VALUES (?, ?, ?, ?, ?)", things)
@@ -111,7 +113,7 @@ class Known:
             table.execute("COMMIT")
 
     def note_durably(self, things: Sequence[Thing]) -> None:
-        """As `note`, of what would not come again after a power failure."""
+        """Store resource states with fsync, for data that would not be fetched again after a power failure."""
         with self._open() as table:
             table.execute("PRAGMA synchronous = FULL")
         try:
@@ -121,52 +123,52 @@ class Known:
                 table.execute("PRAGMA synchronous = NORMAL")
 
     def handed(self, after: bytes, most: int) -> list[tuple[bytes, list[str]]]:
-        """Deliveries that were not decided on when somebody looked last, in their order, and what is in them."""
+        """Return up to `most` pending batches with keys after `after`, each with its references."""
         asked = "SELECT delivery, names FROM handed WHERE delivery > ? ORDER BY delivery LIMIT ?"
         with self._open() as table:
             return [(delivery, json.loads(names)) for delivery, names in table.execute(asked, (after, most))]
 
     def decided(self, deliveries: Iterable[bytes]) -> None:
-        """The ledger decided on these."""
+        """Stop tracking batches that the ledger has recorded or rejected."""
         with self._open() as table:
             table.execute("BEGIN")
             table.executemany("DELETE FROM handed WHERE delivery = ?", ((one,) for one in deliveries))
             table.execute("COMMIT")
 
     def unsettled(self, after: str, most: int) -> list[Thing]:
-        """What was held or refused, or left and may not have arrived, in the order of names."""
+        """Return a page of held, rejected or possibly unsubmitted resources, ordered by reference."""
         asked = "SELECT * FROM thing WHERE fate IN (1, 2, 4) AND name > ? ORDER BY name LIMIT ?"
         with self._open() as table:
             return [_thing(row) for row in table.execute(asked, (after, most))]
 
     def of(self, patient: str, after: str, most: int) -> list[Thing]:
-        """A patient's, in the order of names."""
+        """Return a page of a patient's resources, ordered by reference."""
         asked = "SELECT * FROM thing WHERE patient = ? AND fate <> 3 AND name > ? ORDER BY name LIMIT ?"
         with self._open() as table:
             return [_thing(row) for row in table.execute(asked, (patient, after, most))]
 
     def counts(self) -> dict[Fate, int]:
-        """How many resources there are of each fate."""
+        """Return the number of resources with each status."""
         with self._open() as table:
             rows = table.execute("SELECT fate, count(*) FROM thing GROUP BY fate")
             return {Fate(fate): count for fate, count in rows}
 
-    # --- comparing ----------------------------------------------------------------------------------------------------
+    # --- reconciliation -----------------------------------------------------------------------------------------------
 
     def meet(self, names: Iterable[str]) -> None:
-        """The server has these."""
+        """Mark references as present on the server."""
         with self._open() as table:
             table.execute("BEGIN")
             table.executemany("INSERT OR IGNORE INTO met VALUES (?)", ((one,) for one in names))
             table.execute("COMMIT")
 
     def meet_anew(self) -> None:
-        """Nothing of what was met before counts."""
+        """Clear the marks of the previous reconciliation."""
         with self._open() as table:
             table.execute("DELETE FROM met")
 
     def unmet(self, kind: str) -> tuple[int, int]:
-        """How many of a type the road has that the server did not name, and how many there are."""
+        """Return how many submitted resources of a type are missing from the server, and the type's total."""
         asked = f"SELECT count(*) FROM thing WHERE {_STANDS}"
         with self._open() as table:
             (missing,) = table.execute(f"{asked} AND {_UNMET}", _within(kind)).fetchone()
@@ -174,22 +176,22 @@ class Known:
         return missing, there
 
     def unmet_names(self, kind: str, after: str, most: int) -> list[str]:
-        """Those that the server did not name, in their order."""
+        """Return a page of the submitted references that are missing from the server."""
         _, end = _within(kind)
         asked = f"SELECT name FROM thing WHERE {_STANDS} AND {_UNMET} ORDER BY name LIMIT ?"
         with self._open() as table:
             return [name for (name,) in table.execute(asked, (after or f"{kind}/", end, most))]
 
-    # --- what is kept besides -----------------------------------------------------------------------------------------
+    # --- key-value state ----------------------------------------------------------------------------------------------
 
     def said(self, what: str, default: Any = None) -> Any:
-        """What was noted under a name: a place in the server's time, an export that runs."""
+        """Return a stored value, such as a sync position or the URL of a running export."""
         with self._open() as table:
             row = table.execute("SELECT value FROM said WHERE what = ?", (what,)).fetchone()
         return default if row is None else json.loads(row[0])
 
     def say(self, what: str, value: Any) -> None:
-        """Note it."""
+        """Store a JSON value under a key."""
         with self._open() as table:
             table.execute("INSERT OR REPLACE INTO said VALUES (?, ?)", (what, json.dumps(value)))
 
@@ -211,7 +213,7 @@ class Known:
 
 
 def _within(kind: str) -> tuple[str, str]:
-    """Before and behind all names of a type: `0` follows `/`."""
+    """Return the bounds of all references of a type. `0` is the character after `/`."""
     return f"{kind}/", f"{kind}0"
 
 

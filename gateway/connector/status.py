@@ -1,4 +1,4 @@
-"""How following goes, for whoever asks from outside: kept beside what is known, so that it outlives the process."""
+"""The connector's status report, stored in its state database so that other processes can read it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _KEPT: Final = "status"
 
 
 class Status:
-    """Notes what happens. Each note is a moment on disk, and there are few."""
+    """Writes status updates. They block on disk I/O, but are infrequent."""
 
     def __init__(self, known: Known, url: str, told: Told) -> None:
         self._known = known
@@ -25,7 +25,7 @@ class Status:
         self._trouble: dict[str, Any] | None = None
 
     def waits(self, refusal: Refused | None, pause_s: float) -> None:
-        """It is asked again after so long; None: it goes on."""
+        """Record an error and the delay before the retry. None records recovery."""
         if refusal is None:
             self._trouble = None
         else:
@@ -40,7 +40,7 @@ class Status:
         self._write()
 
     def whole(self, left_out: dict[str, Refused]) -> None:
-        """A round was read to its end, apart from these types."""
+        """Record a completed sync cycle and the types that it skipped."""
         self._trouble = None
         self._said["round_ms"] = wall_ms()
         self._said["types_left_out"] = {kind: str(refusal) for kind, refusal in left_out.items()}
@@ -58,8 +58,11 @@ class Status:
 
 
 def statuses(data: Path) -> list[dict[str, Any]]:
-    """What was noted last of each server that is followed from a node's `data`: how many resources there are of each
-    fate, and whether a process follows it now (`runs`). Raises Refused `following.unusable`."""
+    """Return each source server's last status, with resource counts and whether a connector is running (`runs`).
+
+    Raises:
+        Refused: `following.unusable`.
+    """
     found = []
     for path in sorted((data / FOLDER).glob(f"*/{KNOWN_FILE}")):
         known = Known(path.parent)

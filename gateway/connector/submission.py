@@ -1,8 +1,8 @@
-"""From what the hospital's server says to deliveries on the road: each patient's changes together, each version once.
+"""Submit the source server's changes to the ingestion queue, in per-patient batches and without duplicates.
 
-What came before is known again. A record that belongs to another patient by now is taken out of the first one's chart,
-where it never was true. What the road refuses is parted until one resource stands alone: that one is left out and
-named, and is tried again when it changes, and now and then.
+A record that has moved to another patient is withdrawn from the first chart as entered in error. A rejected batch
+is bisected to isolate the invalid resource, which is skipped, reported, and retried periodically or when it
+changes.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ from consilium.runtime.transient_errors import is_away
 DELIVERY_CHANGES_MAX: Final = 500
 DELIVERY_BYTES_MAX: Final = 16 * 1024 * 1024
 AT_ONCE_MAX: Final = 16
-"""Deliveries on their way to the road: it writes down together what arrives together."""
+"""The number of concurrent submissions. The queue commits concurrent batches together."""
 MARK_BYTES: Final = 16
 _UNKNOWN_PATIENT: Final = "receiving.unknown_patient"
 _LATER: Final = ("receiving.full", "receiving.unusable", "records.journal_unusable")
 
 _OF_PERSON: Final = ("bundle.person_", _UNKNOWN_PATIENT, "records.other_custodian", "erasure.erased")
-"""What is said of all that a patient has."""
+"""Errors that apply to all of a patient's records, so that bisecting would not help."""
 _FORGOTTEN: Final = "receiving.unusable"
 _WENT: Final = (Fate.TAKEN, Fate.GONE)
-"""The road has it, be it a version or a deletion."""
+"""The statuses of changes that the queue has stored."""
 LOOKED_AT: Final = 1_000
 UNDECIDED_MAX_S: Final = 300.0
-"""So long the ledger may decide on no delivery. A first run can take hours, so what is bounded is standing still."""
+"""How long to wait without any batch completing. A first run can take hours, so only stalls time out."""
 TOLD_MAX: Final = 20
 TOLD_CHARS_MAX: Final = 300
 
@@ -53,28 +53,28 @@ _log: Final = structlog.get_logger("gateway")
 
 
 class Takes(Protocol):
-    """What is needed of the road (`ingest.queue.pipeline.Receiving`)."""
+    """The part of the ingestion pipeline (`ingest.queue.pipeline.Receiving`) that the connector uses."""
 
     async def take(self, delivery: Delivery) -> object:
-        """Keep it, or raise Refused."""
+        """Store a batch durably, or raise Refused."""
         ...
 
     async def standing(self, key: bytes) -> Taken | None:
-        """What became of it."""
+        """Return a batch's status, or None if it is unknown."""
         ...
 
     async def settled(self, key: bytes) -> Taken | None:
-        """The same, once the ledger has decided on it."""
+        """Wait until the ledger has recorded or rejected a batch, and return its status."""
         ...
 
     def hindrance(self, within_s: float) -> str:
-        """Why deliveries have waited of late, in words."""
+        """Describe what has recently delayed batches."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class _News:
-    """A change that is to go: what came (None where it is gone), and what is known of it."""
+    """A change to submit: the new version (None for a deletion) and the resource's previous state."""
 
     name: str
     version: Version | None
@@ -85,21 +85,21 @@ class _News:
 
     @property
     def fate(self) -> Fate:
-        """What it becomes once the road has it."""
+        """The resource's status after a successful submission."""
         return Fate.GONE if self.version is None else Fate.TAKEN
 
     @property
     def is_there(self) -> bool:
-        """Whether the road may have an earlier version."""
+        """Whether the queue may hold an earlier version."""
         return self.before is not None and self.before.is_there
 
     @property
     def times(self) -> int:
-        """Which change of this resource it is."""
+        """The sequence number of this change to the resource."""
         return 1 + (0 if self.before is None else self.before.times)
 
     def settled(self, fate: Fate) -> Thing:
-        """What is known of it from now on. What did not go leaves whose the earlier version is."""
+        """Return the resource's new state. If the change was not submitted, the earlier version's patient is kept."""
         went = fate in _WENT
         patient = (
             self.before.patient if self.before is not None and self.is_there and not went else self.patient
@@ -108,20 +108,20 @@ class _News:
         return Thing(self.name, patient, self.mark, fate, times)
 
     def leaving(self) -> Thing:
-        """What is known of a resource that the road has not, before it goes. Without a mark, so that it comes again."""
+        """Return the state to store before a first submission. It has no version hash, so a crash causes a retry."""
         return Thing(self.name, self.patient, b"", Fate.LEAVING, self.times - 1)
 
 
 @dataclass(slots=True)
 class Undecided:
-    """Deliveries that wait for the ledger: how many, the key of one of them, and their resources by type."""
+    """A summary of the pending batches: their number, one of their keys, and resource counts by type."""
 
     count: int = 0
     key: bytes = b""
     kinds: Counter[str] = field(default_factory=Counter)
 
     def add(self, key: bytes, names: Iterable[str]) -> None:
-        """One more. What a resource is called may be a patient's number, so its type alone is kept."""
+        """Count a batch. Only types are kept, because a resource id may be a patient identifier."""
         self.count += 1
         self.key = self.key or key
         self.kinds.update(name.partition("/")[0] for name in names)
@@ -129,8 +129,10 @@ class Undecided:
 
 @dataclass(slots=True)
 class Told:
-    """What became of it since the process began. `left_out` says why, by the name of the resource, and `merged` whom
-    the hospital gave up as a patient, and who is left; those of late."""
+    """Statistics since the process started.
+
+    `left_out` has recent errors by resource, and `merged` recent patient merges.
+    """
 
     taken: int = 0
     taken_out: int = 0
@@ -138,7 +140,7 @@ class Told:
     merged: dict[str, str] = field(default_factory=dict)
 
     def note(self, name: str, version: Version | None) -> None:
-        """The road has it."""
+        """Count a change that the queue has stored."""
         self.left_out.pop(name, None)
         if version is None:
             self.taken_out += 1
@@ -148,13 +150,13 @@ class Told:
             _put(self.merged, name, version.replaced_by)
 
     def leave_out(self, name: str, refusal: Refused) -> None:
-        """The road refuses it."""
+        """Record why a resource was rejected."""
         _put(self.left_out, name, f"{refusal.code}: {refusal.detail}"[:TOLD_CHARS_MAX])
 
     def unread(self, kind: str, count: int) -> None:
-        """So many of a page or file have no type or id, or are no JSON."""
+        """Record the number of entries in a page or file that were invalid JSON or lacked a type or id."""
         if count:
-            _put(self.left_out, kind, f"following.bad_answer: {count} together that cannot be read")
+            _put(self.left_out, kind, f"following.bad_answer: {count} entries cannot be read")
 
 
 def _put(told: dict[str, str], name: str, what: str) -> None:
@@ -165,7 +167,7 @@ def _put(told: dict[str, str], name: str, what: str) -> None:
 
 
 class Handing:
-    """See the module. `secret` (32 bytes) is the institution's, so that nobody can guess at versions in the file."""
+    """Submits changes to the queue. `secret` (32 bytes) keys the stored version hashes, so they cannot be guessed."""
 
     def __init__(
         self, road: Takes, known: Known, beside: Beside, patients: Patients, base: str, secret: bytes
@@ -180,8 +182,10 @@ class Handing:
         self._turns = asyncio.Semaphore(AT_ONCE_MAX)
 
     async def take(self, found: Iterable[Version], *, again: bool = False) -> int:
-        """Hand over what is new among these; with `again` also what was held or refused before. Once it returns, the
-        road has it. Returns how many went. Raises Refused where nothing can be handed over at the moment."""
+        """Durably submit the new versions among `found`, and return their number.
+
+        `again` also retries held and rejected ones. Raises Refused if submission is currently impossible.
+        """
         came = newest(one for one in found if not self._patients.is_opt_out_list(one.name))
         known = await asyncio.to_thread(self._known.find, came)
         for one in came.values():
@@ -203,7 +207,7 @@ class Handing:
         return await self._apart([one for one in fresh if not await self._is_held(one)])
 
     async def gone(self, names: Iterable[str], *, is_error: bool = False) -> int:
-        """Hand over that these are there no more. `is_error`: they were a wrong patient's."""
+        """Submit the deletion of these resources. `is_error` means that they were filed under the wrong patient."""
         known = await asyncio.to_thread(self._known.find, names)
         news = [_News(one.name, None, b"", one, one.patient, is_error=is_error) for one in known.values()]
         never = [one.settled(Fate.GONE) for one in news if not one.is_there]
@@ -211,8 +215,11 @@ class Handing:
         return await self._apart([one for one in news if one.is_there])
 
     async def settle(self) -> None:
-        """Wait until the ledger has decided on all, whichever process handed it over. Raises Refused
-        `following.undecided` where it decides on nothing for UNDECIDED_MAX_S: the road keeps what waits."""
+        """Wait until no batch is pending, including those from earlier processes.
+
+        Raises:
+            Refused: `following.undecided` after UNDECIDED_MAX_S without progress. The batches stay queued.
+        """
         waiting = await self.look_back()
         until_s = monotonic_s() + UNDECIDED_MAX_S
         while waiting.count:
@@ -231,8 +238,7 @@ class Handing:
                 )
 
     async def look_back(self) -> Undecided:
-        """What the ledger refused since, though the road took it, is left out and named; it is tried again later.
-        Returns what it has not decided on."""
+        """Check the pending batches, mark rejected ones for a later retry, and return those still pending."""
         after, waiting = b"", Undecided()
         while some := await asyncio.to_thread(self._known.handed, after, LOOKED_AT):
             after, decided = some[-1][0], []
@@ -253,13 +259,13 @@ class Handing:
         return waiting
 
     def mark(self, one: Version) -> bytes:
-        """By which a version is known again."""
+        """Return the keyed hash that identifies a version."""
         return _MARK.digest(self._secret, one.mark.encode() or one.raw)[:MARK_BYTES]
 
-    # --- whose ------------------------------------------------------------------------------------------------------
+    # --- patients -----------------------------------------------------------------------------------------------------
 
     async def _of_records(self, one: Version) -> str:
-        """Whose a resource is that tells about records."""
+        """Infer a resource's patient from the records that it references, or return an empty string."""
         known = await asyncio.to_thread(self._known.find, one.links)
         whose = {thing.patient for thing in known.values()} - {""}
         return whose.pop() if len(whose) == 1 else ""
@@ -283,10 +289,10 @@ class Handing:
             await asyncio.to_thread(self._known.note, [one.settled(Fate.HELD)])
         return True
 
-    # --- handing over -------------------------------------------------------------------------------------------------
+    # --- submission ---------------------------------------------------------------------------------------------------
 
     async def _apart(self, news: Sequence[_News]) -> int:
-        """Each patient's by itself, and the patients side by side."""
+        """Submit changes grouped by patient, with different patients in parallel."""
         theirs: dict[str, list[_News]] = {}
         for one in news:
             theirs.setdefault(one.patient, []).append(one)
@@ -304,7 +310,7 @@ class Handing:
         return len(news)
 
     async def _hand(self, patient: str, news: Sequence[_News]) -> None:
-        """Hand over some of a patient's changes, or find out which of them cannot go."""
+        """Submit one batch, bisecting it if it is rejected."""
         try:
             key = await self._deliver(patient, news)
         except Refused as refusal:
@@ -318,7 +324,7 @@ class Handing:
             await asyncio.to_thread(self._known.note, [one.settled(Fate.REFUSED) for one in news])
             for one in news:
                 self.told.leave_out(one.name, refusal)
-            # What it is called may be a patient's number: `--status` says that, and the log does not.
+            # A resource id may be a patient identifier, so it appears in `--status` but not in the log.
             _log.warning("following.left_out", code=refusal.code, type=news[0].name.partition("/")[0])
         else:
             await asyncio.to_thread(self._known.note, [one.settled(one.fate) for one in news], key)
@@ -335,7 +341,7 @@ class Handing:
         except Refused as refusal:
             if refusal.code != _UNKNOWN_PATIENT or not patient or not says_whose:
                 raise
-            # The road forgot the patient, or never heard of them: their resource came in no page of ours.
+            # The queue does not know the patient, so retry with the Patient resource included.
             delivery = self._delivery(news, await self._with(patient, beside))
             await self._road.take(delivery)
         self._beside.given(patient, beside)
@@ -346,10 +352,11 @@ class Handing:
         return beside if who is None else [who, *beside]
 
     def _delivery(self, news: Sequence[_News], beside: Sequence[Version]) -> Delivery:
-        """What goes beside the news makes no difference to the key: after a crash it may be other versions.
+        """Build a batch and its idempotency key.
 
-        A deletion has no mark to tell it from an earlier one that a crash left uncounted, and coming twice it does no
-        harm: so its key is new each time."""
+        The key excludes shared resources, whose versions may differ after a crash. A deletion gets a random key,
+        because it has no version hash and repeating it is harmless.
+        """
         own = {one.name for one in news}
         changes = [Change(one.name, one.raw) for one in beside if one.name not in own]
         said = []
@@ -361,12 +368,12 @@ class Handing:
 
 
 def _is_moved(one: _News) -> bool:
-    """Whether it was another patient's until now."""
+    """Return whether the resource previously belonged to another patient."""
     return one.before is not None and one.is_there and bool(one.patient) and one.before.patient != one.patient
 
 
 def _portions(news: Sequence[_News]) -> Iterator[list[_News]]:
-    """As many at a time as a delivery has room for."""
+    """Split changes into batches within the count and size limits."""
     some: list[_News] = []
     size = 0
     for one in news:

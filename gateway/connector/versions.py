@@ -1,6 +1,6 @@
-"""A resource as the server has it, as far as following needs it: what it is called, which version it is, whose it is.
+"""Parse just enough of a source resource for syncing: its reference, version and patient.
 
-The road checks everything else. What cannot even be read that far is told as `Unread`.
+The ingestion pipeline does the full validation.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from consilium.ledger.errors import Refused
 IN_ERROR: Final = "entered-in-error"
 PATIENT: Final = "Patient"
 OWN: Final = frozenset({"Appointment", PATIENT, "Provenance", "SupplyRequest"})
-"""A patient's too, though they do not say it in an element of their own."""
+"""Types that belong to a patient although they have no patient or subject element."""
 _STATUS: Final = ("status", "verificationStatus")
 _REFERENCES_MAX: Final = 10_000
 _resources: Final = msgspec.json.Decoder(dict[str, Any])
@@ -30,8 +30,11 @@ _resources: Final = msgspec.json.Decoder(dict[str, Any])
 
 @dataclass(frozen=True)
 class Version:
-    """One version of a resource. `name` is `Type/id`, `raw` the very bytes that came, `value` what they say, and `base`
-    the server's address: what is elsewhere by the same id is something else."""
+    """One version of a source resource.
+
+    `name` is `Type/id`, `raw` the received bytes and `value` the parsed JSON. `base` is the server's URL, which
+    distinguishes local references from external ones.
+    """
 
     name: str
     raw: bytes = field(repr=False)
@@ -40,33 +43,33 @@ class Version:
 
     @property
     def kind(self) -> str:
-        """Its type."""
+        """The resource type."""
         return self.name.partition("/")[0]
 
     @property
     def updated(self) -> str:
-        """When the server says that it came to be; empty where it does not say."""
+        """`meta.lastUpdated`, or empty if absent."""
         return _meta(self.value, "lastUpdated")
 
     @property
     def mark(self) -> str:
-        """By which the version is known again; empty where the server numbers none."""
+        """The version id and timestamp, or empty if the server provides neither."""
         numbered = f"{_meta(self.value, 'versionId')} {self.updated}"
         return numbered if numbered != " " else ""
 
     @property
     def is_error(self) -> bool:
-        """Whether it says of itself that it never was true."""
+        """Whether the resource is marked as entered in error."""
         return any(IN_ERROR in values.code(self.value.get(name)) for name in _STATUS)
 
     @cached_property
     def links(self) -> tuple[str, ...]:
-        """All on its own server that it refers to, as `Type/id`."""
+        """The `Type/id` of every resource on the same server that this one references."""
         return tuple(dict.fromkeys(self._references(self.value)))[:_REFERENCES_MAX]
 
     @cached_property
     def patient(self) -> str:
-        """Whose it is, as `Patient/id`; empty where it does not say that in so many words."""
+        """The resource's patient as `Patient/id`, or empty unless it references exactly one."""
         if self.kind == PATIENT:
             return self.name
         about = {one for name in ABOUT for one in self._references(self.value.get(name)) if _is_patient(one)}
@@ -75,12 +78,14 @@ class Version:
 
     @property
     def is_nobodys(self) -> bool:
-        """Whether its type goes with what refers to it, as a practitioner does."""
+        """Whether this is a shared resource, such as a Practitioner, that is submitted with the records referencing
+        it.
+        """
         return not is_own(self.kind) and not self.patient
 
     @property
     def replaced_by(self) -> str:
-        """Of a Patient that was merged into another one: that one."""
+        """The surviving Patient if this Patient was merged, or else empty."""
         links = self.value.get("link") if self.kind == PATIENT else None
         for one in links if isinstance(links, list) else []:
             if isinstance(one, dict) and one.get("type") == "replaced-by":
@@ -94,7 +99,7 @@ class Version:
             if isinstance(one, dict):
                 said = one.get("reference", one.get("url"))
                 found = name_of(said, self.base) if isinstance(said, str) else None
-                # Of addresses only those of attachments lead to a resource.
+                # A `url` counts as a reference only if it points to a Binary.
                 if found is not None and ("reference" in one or found.startswith("Binary/")):
                     yield found
                 waiting.extend(one.values())
@@ -103,23 +108,23 @@ class Version:
 
 
 def name_of(reference: str, base: str) -> str | None:
-    """What a reference on a server means there, as `Type/id`; None where it leads elsewhere."""
+    """Reduce a reference to `Type/id`, or return None if it points to another server."""
     plain = reference_names.plain(reference).removeprefix(f"{base}/")
     return reference_names.tail(plain) if "://" not in plain else None
 
 
 def version_of(raw: bytes, base: str) -> Version:
-    """Raises Refused `following.bad_answer` where it says neither type nor id."""
+    """Parse a resource. Raises Refused `following.bad_answer` if it is oversized, malformed, or lacks a type or id."""
     if len(raw) > RESOURCE_BYTES_MAX:
         raise Refused("following.bad_answer", f"a resource has more than {RESOURCE_BYTES_MAX} bytes")
     try:
         value = _resources.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise Refused("following.bad_answer", "a resource is no JSON object") from None
+        raise Refused("following.bad_answer", "a resource is not a JSON object") from None
     kind, identifier = value.get("resourceType"), value.get("id")
     name = f"{kind}/{identifier}"
     if not isinstance(kind, str) or not isinstance(identifier, str) or reference_names.tail(name) != name:
-        raise Refused("following.bad_answer", "a resource has no type of FHIR R4, or no id")
+        raise Refused("following.bad_answer", "a resource lacks a FHIR R4 type or an id")
     return Version(name, raw, value, base)
 
 
@@ -130,7 +135,7 @@ def _meta(value: Mapping[str, Any], name: str) -> str:
 
 
 def is_own(kind: str) -> bool:
-    """Whether resources of a type are some patient's."""
+    """Return whether resources of this type belong to a patient."""
     return kind in OWN or is_somebodys(kind)
 
 
@@ -139,12 +144,12 @@ def _is_patient(name: str) -> bool:
 
 
 def newest(found: Iterable[Version]) -> dict[str, Version]:
-    """Each resource once, as it came last."""
+    """Return the last version seen of each resource, by reference."""
     return {one.name: one for one in found}
 
 
 def readable(raws: Iterable[bytes], base: str) -> tuple[list[Version], int]:
-    """Those that can be read that far, and how many cannot."""
+    """Parse resources. Return the valid ones and the number of invalid ones."""
     found, unread = [], 0
     for raw in raws:
         try:

@@ -1,4 +1,4 @@
-"""The parts of following, put together."""
+"""Assemble the FHIR connector's components."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ ONCE_TRIES_MAX: Final = 5
 
 
 def folder_of(data: Path, source: Source) -> Path:
-    """Where it is kept what came from a server."""
+    """Return the state folder of a source server."""
     return data / FOLDER / hashlib.sha256(source.base.encode()).hexdigest()[:NAME_DIGITS]
 
 
@@ -49,9 +49,14 @@ async def opened(
     is_once: bool = False,
     is_confirmed: bool = False,
 ) -> AsyncIterator[Rounds]:
-    """Follow a server onto the road. `data` is the node's, `secret` the institution's (32 bytes). With `is_once` the
-    server gets a few tries, and not all the time that it needs; `is_confirmed` as `Comparing`. Raises Refused
-    `store.locked` where another process follows the same server, `following.unusable`."""
+    """Open a connector for a source server, and yield its sync loop.
+
+    `data` is the node's data folder, and `secret` (32 bytes) is the institution's. `is_once` limits retries, and
+    `is_confirmed` allows mass deletions.
+
+    Raises:
+        Refused: `store.locked` if another process syncs the same server, or `following.unusable`.
+    """
     folder = folder_of(data, source)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with folder_lock(folder):

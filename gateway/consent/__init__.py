@@ -1,6 +1,6 @@
-"""Consents, accountings of disclosures and emergencies as FHIR resources, and their routes.
+"""Consents, accountings of disclosures and break-glass as FHIR resources and routes.
 
-The endpoint signs for nobody. What a patient or a second person must sign leaves it as a file that waits for their
-signature (`drafts`, `emergency`), and takes effect when they submitted it. What the ledger knows already is served as
-FHIR: the consents that let the asker read (`consents`), and the patient's accounting (`accounting`).
+The endpoint never signs for a patient or a co-signer. It returns draft files (`drafts`, `emergency`) that take
+effect once signed and submitted. It also serves the consents that apply to the requester (`consents`) and the
+patient's access log (`accounting`).
 """

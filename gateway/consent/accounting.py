@@ -1,8 +1,7 @@
-"""A patient's accounting as AuditEvents: who asked for records, who received them, and on what basis.
+"""Serve a patient's accounting of disclosures as AuditEvents.
 
-Asking for it is an act on the ledger, and a line of the accounting itself. So an application that turns pages, or asks
-again within a minute, is answered from what it found; single events, receipts and the proof come from there too, for as
-long as the ledger lets a node answer.
+Requesting the accounting is a ledger operation that is itself logged. Results are therefore cached: searches reuse
+them for a minute, and reads, receipts and proofs reuse them until the consultation expires.
 """
 
 from __future__ import annotations
@@ -27,20 +26,20 @@ from consilium.runtime.clock import monotonic_s
 
 TYPE: Final = "AuditEvent"
 FRESH_S: Final = 60.0
-"""A search within this time asks the ledger nothing new."""
+"""How long a search reuses a cached accounting."""
 KEPT_S: Final = CONSULTATION_WINDOW_MS / 1_000
 KEPT_MAX: Final = 64
-"""Accountings in memory, the one that was used least lately out first."""
+"""The size of the LRU cache of accountings."""
 NOT_YOURS: Final = ("accounting.denied", "records.not_a_patient")
-"""Refusals that must not differ: one would tell that there is such a patient."""
+"""Errors that must look identical, so that they do not reveal whether a patient exists."""
 
 _Place = tuple[tuple[bytes, str, bytes | None], bytes]
-"""Who asked, and of which patient."""
+"""A cache key: the requester's key and the patient."""
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """An accounting, and its lines as a chart of AuditEvents that is searched as any other. `lines` are by id."""
+    """An accounting, with its entries as a searchable chart of AuditEvents. `lines` are the log entries by id."""
 
     accounting: Accounting
     chart: OpenChart
@@ -48,28 +47,33 @@ class Found:
 
 
 class Accountings:
-    """Implements `chart.Charts` for AuditEvents: each asker has what they found. `clock_s` counts seconds. It is closed
-    as charts are (`charts.keeping.Follower`)."""
+    """A per-requester cache of accountings.
+
+    It implements `chart.Charts` for AuditEvents, and `Follower` for eviction.
+    """
 
     def __init__(self, clock_s: Callable[[], float] = monotonic_s) -> None:
         self._clock_s = clock_s
         self._kept: OrderedDict[_Place, tuple[float, asyncio.Task[Found]]] = OrderedDict()
 
     async def open(self, asker: Asker, patient: bytes) -> OpenChart:
-        """See `Charts`. Raises as `ask`."""
+        """Return a patient's AuditEvents as a chart. Raises as `ask`."""
         return (await self.ask(asker, patient)).chart
 
     async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
-        """See `Charts`: whoever wants several asks for each."""
-        raise Refused("gateway.bad_request", "an accounting is of one patient: patient=ID")
+        """Raise Refused `gateway.bad_request`, because an accounting covers only one patient."""
+        raise Refused("gateway.bad_request", "search AuditEvents for one patient at a time: patient=ID")
 
     def opened(self, asker: Asker) -> list[OpenChart]:
-        """See `Charts`: there is no search in all that was found."""
+        """Return no charts, because AuditEvent searches must specify a patient."""
         return []
 
     async def ask(self, asker: Asker, patient: bytes, within_s: float = FRESH_S) -> Found:
-        """The accounting, as it was at most so long ago. Who asks at the same time shares the answer. Raises Refused
-        `accounting.denied`, which is the same where there is no such patient, and as `disclosures.consult`."""
+        """Return an accounting that is at most `within_s` old. Concurrent requests share one lookup.
+
+        Raises:
+            Refused: `accounting.denied`, also for an unknown patient, or as `disclosures.consult`.
+        """
         if asker.patient not in (None, patient):
             raise Refused("gateway.denied")
         place, now_s = (asker.whose, patient), self._clock_s()
@@ -90,7 +94,7 @@ class Accountings:
             raise
 
     def find(self, asker: Asker, identifier: str) -> tuple[Entry, Line] | None:
-        """An event by its id, among what the asker found lately."""
+        """Return an AuditEvent by id from the requester's cached accountings, or None."""
         self.close_ended()
         for (whose, _), (_, asked) in self._kept.items():
             is_whole = asked.done() and not asked.cancelled() and asked.exception() is None
@@ -104,20 +108,20 @@ class Accountings:
 
     @property
     def has_others(self) -> bool:
-        """See `Follower`."""
+        """Whether any accounting is cached."""
         return bool(self._kept)
 
     def close_ended(self) -> None:
-        """See `Follower`: no node would answer any more."""
+        """Evict accountings whose consultation has expired."""
         ended_s = self._clock_s() - KEPT_S
         self._forget(place for place, (since_s, _) in self._kept.items() if since_s <= ended_s)
 
     def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
-        """See `Follower`."""
+        """Evict the accountings of a patient or reader."""
         self._forget(place for place in self._kept if concerned in (place[0][0], place[1]))
 
     def close_others(self) -> None:
-        """See `Follower`."""
+        """Evict all accountings."""
         self._kept.clear()
 
     def _forget(self, places: Iterable[_Place]) -> None:
@@ -135,7 +139,7 @@ async def _consulted(asker: Asker, patient: bytes) -> Found:
 
 
 def _arranged(found: Accounting) -> Found:
-    """The lines that may be seen, as resources. Heavy for a long accounting."""
+    """Convert the visible log entries to resources. This is CPU-heavy for a long accounting."""
     entries, lines = [], {}
     for one in found.entries:
         if one.line is not None:
@@ -146,7 +150,7 @@ def _arranged(found: Accounting) -> Found:
 
 
 def _entry(found: Accounting, numbered: Numbered, line: Line) -> Entry:
-    """A line as the endpoint serves it: it refers to the patient, and its receipt is one request away."""
+    """Convert a log entry to an AuditEvent that references the Patient and its `$receipt` URL."""
     event: dict[str, Any] = audit_event(numbered, line, found)
     about = event["entity"][0]
     about["what"]["reference"] = f"Patient/{found.patient.hex()}"

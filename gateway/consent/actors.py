@@ -1,4 +1,4 @@
-"""Whom a FHIR Consent names by the ledger's ids: `Organization/` and 32 digits, say, as exported consents do."""
+"""Convert between ledger identities and FHIR references such as `Organization/` followed by 32 hex digits."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ KINDS: Final[Mapping[str, str]] = {
     identity.APPLICATION: "Device",
     identity.GUEST: "RelatedPerson",
 }
-"""What FHIR calls an identity."""
+"""The FHIR resource type for each kind of identity."""
 TEAM: Final = "CareTeam"
 
 _NAMED: Final = re.compile(f"(?:{'|'.join((*KINDS.values(), TEAM))})/([0-9a-fA-F]{{32}})")
 
 
 def references_in(value: Any) -> Iterator[str]:
-    """All literal references in a resource."""
+    """Yield all literal references in a resource."""
     if isinstance(value, dict):
         reference = value.get("reference")
         if isinstance(reference, str):
@@ -36,19 +36,19 @@ def references_in(value: Any) -> Iterator[str]:
 
 
 def identity_in(reference: str) -> bytes | None:
-    """The identity or team that a reference names by its id, or None."""
+    """Return the identity or team id in a reference, or None."""
     matched = _NAMED.fullmatch(reference)
     return None if matched is None else bytes.fromhex(matched[1])
 
 
 def identities_in(resource: Mapping[str, Any]) -> dict[str, bytes]:
-    """All that a resource names so, by reference."""
+    """Map each reference in a resource that contains a ledger id to that id."""
     found = {one: identity_in(one) for one in references_in(resource)}
     return {reference: one for reference, one in found.items() if one is not None}
 
 
 async def called(session: Session, one: bytes) -> str:
-    """An identity or team as a Consent names it. Raises Refused `identity.unknown`."""
+    """Return the FHIR reference of an identity or team. Raises Refused `identity.unknown`."""
     if await session.state(TEAMS, one) is not None:
         return f"{TEAM}/{one.hex()}"
     return f"{KINDS.get((await session.identity_of(one)).kind, 'Device')}/{one.hex()}"

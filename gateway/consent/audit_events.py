@@ -1,9 +1,8 @@
-"""An accounting for other programs: FHIR R4 AuditEvents by IHE's Basic Audit Log Patterns.
+"""Convert an accounting of disclosures to FHIR R4 AuditEvents, following IHE Basic Audit Log Patterns.
 
-A verdict follows the pattern of an authorisation decision, a release that of a privacy disclosure at its source, a
-consultation that of a query about a patient. What the patterns have no element for (the line's number and digest, its
-receipt, the category, by hand or not) stands in the details of the patient's entity. What the ledger does not know
-stands nowhere.
+Access decisions use the authorisation pattern, releases the privacy disclosure pattern, and consultations the
+patient query pattern. Data without a standard element (entry number, digest, receipt, category, automation flag)
+goes into the patient entity's details. Data that the ledger lacks is omitted.
 
 Source: IHE ITI BALP 1.1.4, IHE.BasicAudit.AuthZconsent, .PrivacyDisclosure.Source, .PatientQuery.
 """
@@ -43,7 +42,7 @@ _TERMS: Final = "http://terminology.hl7.org/CodeSystem/"
 
 
 def to_fhir(found: Accounting, names: Names = NO_NAMES) -> bytes:
-    """A FHIR R4 Bundle of AuditEvents, one for each line that may be seen, oldest first (JSON)."""
+    """Return a JSON Bundle with an AuditEvent for each visible log entry, oldest first."""
     bundle = {
         "resourceType": "Bundle",
         "type": "collection",
@@ -60,7 +59,7 @@ def to_fhir(found: Accounting, names: Names = NO_NAMES) -> bytes:
 
 
 def audit_event(entry: Entry, line: Line, found: Accounting, names: Names = NO_NAMES) -> dict[str, Any]:
-    """One line as an AuditEvent."""
+    """Convert one access log entry to an AuditEvent."""
     match line.content:
         case Decided() as content:
             event = _decision(content, found, names)
@@ -88,7 +87,7 @@ def audit_event(entry: Entry, line: Line, found: Accounting, names: Names = NO_N
 
 
 def _details(entry: Entry, line: Line, found: Accounting) -> list[tuple[str, str]]:
-    """What the patterns have no element for."""
+    """Return the details for which the IHE patterns have no element."""
     content = line.content
     details = [
         ("line", str(entry.number)),
@@ -187,7 +186,7 @@ def _disclosure(content: Released, found: Accounting, names: Names) -> dict[str,
 
 
 def _opening(content: Opened, found: Accounting, names: Names) -> dict[str, Any]:
-    """Without a quorum the institution that keeps the summary is its source; a second person took part."""
+    """Convert an offline emergency access. The institution holding the summary is the source, with a witness."""
     what = {"display": SUMMARY}
     institution = _who(content.institution, "Organization", names)
     opener = _who(content.opener, None, names)
@@ -206,7 +205,7 @@ def _export(
     found: Accounting,
     names: Names,
 ) -> dict[str, Any]:
-    """A privacy disclosure at its source."""
+    """Build an IHE PrivacyDisclosure.Source event."""
     patient = _who(found.patient, "Patient", names)
     network = _network(found)
     return {
@@ -240,7 +239,10 @@ def _export(
 
 
 def _query(content: Consulted, found: Accounting, names: Names) -> dict[str, Any]:
-    """The pattern is of what succeeded: a denial claims no profile."""
+    """Convert a consultation of the accounting.
+
+    A denial claims no profile, because the pattern covers only success.
+    """
     reader, network = _who(content.reader, None, names), _network(found)
     asked = base64.b64encode(f"disclosure.consult?patient={found.patient.hex()}".encode()).decode("ascii")
     profile = {"meta": {"profile": [PROFILES + "IHE.BasicAudit.PatientQuery"]}} if content.allow else {}
@@ -308,7 +310,7 @@ def _agent(
 
 
 def _uuid(digest: bytes) -> str:
-    """A name for a line, from its digest (RFC 9562, version 8)."""
+    """Derive a UUID URN from an entry's digest (RFC 9562, version 8)."""
     raw = bytearray(digest[:16])
     raw[6] = 0x80 | raw[6] & 0x0F
     raw[8] = 0x80 | raw[8] & 0x3F

@@ -1,7 +1,8 @@
-"""A patient's consents in force, as far as they let the asker read: what else the patient decided is not theirs.
+"""Serve the patient's active consents that permit the requester to read. Other consents stay private.
 
-Conditions are sealed to the patient and the custodians, and the names of sensitive classes only the patient knows.
-Where a consent has either, the endpoint serves its outline, and says with a modifier that it may permit less.
+Conditions are encrypted for the patient and custodians, and only the patient can map compartments to sensitive
+categories. A consent that uses either is served in outline, with a modifier extension warning that it may permit
+less.
 """
 
 from __future__ import annotations
@@ -28,19 +29,19 @@ from consilium.gateway.core.requester import Asker
 from consilium.ledger.errors import Refused
 
 PREFIX: Final = "granted-"
-"""Begins the id of a consent of the ledger."""
+"""The id prefix of consents that are on the ledger."""
 OUTLINE: Final = "urn:consilium:outline"
-"""The modifier extension that says: conditions or classes that only the patient can open may narrow this."""
+"""The modifier extension that warns that hidden conditions or categories may narrow the consent."""
 
 
 class Consents:
-    """Implements `chart.Charts` for Consents: those that let the asker read, and those that wait for a signature."""
+    """Implements `chart.Charts` for Consents: those that apply to the requester, and unsigned drafts."""
 
     def __init__(self, proposals: Drafts) -> None:
         self._proposals = proposals
 
     async def open(self, asker: Asker, patient: bytes) -> OpenChart:
-        """See `Charts`. Whoever is nobody's patient has none."""
+        """Return a patient's Consents as a chart. It is empty for an unknown patient."""
         if asker.patient not in (None, patient):
             raise Refused("gateway.denied")
         waiting = [as_resource(one) for one in await self._proposals.of(asker.session, patient)]
@@ -49,16 +50,16 @@ class Consents:
         return OpenChart(patient, entries, 0)
 
     async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
-        """See `Charts`."""
+        """Return the Consents of several patients."""
         return [await self.open(asker, one) for one in patients]
 
     def opened(self, asker: Asker) -> list[OpenChart]:
-        """See `Charts`: a search names its patient."""
+        """Return no charts, because Consent searches must specify a patient."""
         return []
 
 
 async def in_force(session: Session, patient: bytes) -> list[dict[str, Any]]:
-    """The consents that let the session's person read, or their institution, or one of their teams, oldest first."""
+    """Return the active consents that permit the session's user, their institution or their teams, oldest first."""
     me = await session.identity_of(session.identity)
     own = {session.identity, *await members_teams(session, session.identity)}
     if me.sponsor is not None:
@@ -76,7 +77,7 @@ async def in_force(session: Session, patient: bytes) -> list[dict[str, Any]]:
 
 
 async def find(session: Session, identifier: str, patient: bytes | None = None) -> dict[str, Any] | None:
-    """One of them by its id, where `patient` is None or whose it is."""
+    """Return one applicable consent by id, or None. If `patient` is given, it must be that patient's."""
     held = await session.state(CONSENTS, bytes.fromhex(identifier.removeprefix(PREFIX)))
     if held is None or patient not in (None, held.patient):
         return None
@@ -99,7 +100,7 @@ async def _resource(session: Session, identifier: bytes, held: Consent) -> dict[
 
 
 async def _written(session: Session, held: Consent, provisions: Sequence[Provision]) -> dict[str, Any]:
-    """These provisions of a consent in FHIR. Raises ConsentRefused where they would read back as others."""
+    """Convert provisions to a FHIR Consent. Raises ConsentRefused if they would not round-trip."""
     general, _, _ = await general_compartment(session, held.patient)
     entries = (ClassEntry(general, GENERAL, bytes(32)),)
     people = {await called(session, one): one for one in {held.patient, held.granted_by}}

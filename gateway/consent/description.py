@@ -1,6 +1,6 @@
-"""A consent in sentences, for whoever signs it: who may read what, for what, from when until when, and what not.
+"""Describe a consent in plain sentences for the person who signs it.
 
-Ids stand in them whole, so that a terminal can put names in their place.
+Ids appear in full, so that the terminal output can replace them with names.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from consilium.contracts.kernel.purposes import PARENT
 from consilium.gateway.consent.fhir_import import Draft
 
 WITHOUT_END_MS: Final = 253_370_764_800_000
-"""The year 9999: so long nobody waits."""
+"""The start of the year 9999. Later end dates are shown as open-ended."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _DAY_MS: Final = 86_400_000
@@ -42,11 +42,11 @@ _PURPOSES: Final[Mapping[str, str]] = {
     "TREAT": "treatment",
 }
 _LEVELS: Final = ("not confidential", "little", "moderately", "normally", "restricted", "very restricted")
-"""Confidentiality, in the order of its codes."""
+"""The confidentiality levels, in the order of their codes."""
 
 
 def sentences(draft: Draft, classes: ClassMap, references: Mapping[bytes, str] | None = None) -> list[str]:
-    """The consent as its signer would say it. `references` are those behind the tags of conditions, where known."""
+    """Return a sentence for each provision. `references` maps condition tags to the references that they hash."""
     conditions = {one.provision: one for one in draft.conditions}
     whose = "your" if draft.patient == draft.performer else f"{draft.patient.hex()}'s"
     found = []
@@ -54,13 +54,13 @@ def sentences(draft: Draft, classes: ClassMap, references: Mapping[bytes, str] |
         told = _rule(provision, classes, whose)
         limits = list(_limits(conditions.get(place), provision, references or {}))
         if limits:
-            told += f" This is only about records {_and(limits)}."
+            told += f" This applies only to records {_and(limits)}."
         found.append(f"But, as an exception: {told}" if provision.depth else told)
-    return [*found, "Whoever may read may pass this on, once."] if draft.transferable else found
+    return [*found, "Each recipient may pass on this permission once."] if draft.transferable else found
 
 
 def purpose_words(code: str) -> str:
-    """A purpose in plain words, with the code where they are those of what contains it."""
+    """Describe a purpose in plain words. A code without its own text gets its parent's, followed by the code."""
     if code in _PURPOSES:
         return _PURPOSES[code]
     return f"{purpose_words(PARENT[code])} ({code})" if code in PARENT else code
@@ -123,7 +123,7 @@ def _limits(
 
 
 def _when(time_ms: int) -> str:
-    """A day alone where it is the day's beginning."""
+    """Format a time in UTC, as a date alone if it is midnight."""
     moment = _EPOCH + timedelta(milliseconds=min(time_ms, WITHOUT_END_MS))
     return (
         moment.date().isoformat()
@@ -133,7 +133,7 @@ def _when(time_ms: int) -> str:
 
 
 def _end(time_ms: int) -> str:
-    """An end, which is the first moment after: the day before, where a day ends with it."""
+    """Format an exclusive end time. Midnight is shown as the end of the previous day."""
     return f"the end of {_when(time_ms - _DAY_MS)}" if time_ms % _DAY_MS == 0 else _when(time_ms)
 
 

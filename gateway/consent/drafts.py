@@ -1,10 +1,8 @@
-"""Consents that an application proposes, and that wait for the patient's signature.
+"""Store consents that applications propose, until the patient signs them.
 
-What is proposed is read as it will be when the patient signs, so that whoever proposes hears at once of what the ledger
-cannot hold. Then it is a file: the hospital's desk gives it to the patient, whose wallet grants it with
-`consilium consent import`. It names everybody by the ledger's ids, so the wallet needs no further names.
-
-Which compartment has which class, only the patient knows: here a map of invented compartments stands in for it.
+A proposal is validated immediately, so that the application learns if the ledger cannot represent it. Staff give
+the file to the patient, who grants it with `consilium consent import`. It uses ledger ids throughout, so no name
+mapping is needed. Validation uses placeholder compartments, because only the patient knows the real category map.
 """
 
 from __future__ import annotations
@@ -40,17 +38,17 @@ from consilium.runtime.files import SECRET_MODE, names_in, read_bounded, write_a
 DRAFTS_MAX: Final = 10_000
 DRAFTS_PER_PATIENT_MAX: Final = 16
 DRAFT_LIFE_S: Final = 30 * 86_400
-"""So long a proposal waits."""
+"""How long a proposal is kept."""
 PREFIX: Final = "proposed-"
-"""Begins the id of a Consent that nobody has signed, so that it is never taken for another."""
+"""The id prefix that distinguishes unsigned Consents from granted ones."""
 WAITING: Final = ("active", "draft", "proposed")
-"""Statuses in which applications post what is still to be signed."""
+"""The statuses with which applications may post an unsigned Consent."""
 
 _NAME: Final = re.compile(r"([0-9a-f]{32})\.([0-9a-f]{32})\.json")
 
 
 class Proposed(NamedTuple):
-    """A Consent that waits. `file` is what the patient signs, `says` the same in sentences."""
+    """An unsigned Consent. `file` is the document to sign, and `says` describes it in sentences."""
 
     id: str
     patient: bytes
@@ -60,17 +58,19 @@ class Proposed(NamedTuple):
 
 
 class Drafts:
-    """The proposals in one folder, a file each. `clock_s` gives the wall time in seconds, as the file system does."""
+    """A folder of proposed consents, one file each. `clock_s` must be wall time, as it is compared with file times."""
 
     def __init__(self, folder: Path, clock_s: Callable[[], float] = wall_s) -> None:
         self._folder = folder
         self._clock_s = clock_s
 
     async def propose(self, session: Session, raw: bytes, base: str = "") -> Proposed:
-        """Keep what an application posted. `base` is the endpoint's address, which references may begin with.
+        """Validate and store a proposed Consent. `base` is the endpoint's URL, which references may start with.
 
-        Raises Refused `consent.*` for what the ledger could not hold, `identity.unknown` where it names somebody who is
-        not enrolled, `gateway.drafts_full`.
+        Raises:
+            Refused: `consent.*` if the ledger cannot represent it, `identity.unknown` if a party is not enrolled,
+                or
+                `gateway.drafts_full`.
         """
         if len(raw) > CONSENT_BYTES_MAX:
             raise Refused("bundle.oversized", f"{len(raw)} bytes; the limit is {CONSENT_BYTES_MAX}")
@@ -82,24 +82,24 @@ class Drafts:
         return Proposed(PREFIX + identifier.hex(), patient, file, says, self._clock_s())
 
     async def find(self, session: Session, identifier: str) -> Proposed | None:
-        """A proposal by the id of its Consent, or None where it is over or never was."""
+        """Return a proposal by its Consent id, or None if it is unknown or has expired."""
         found = await asyncio.to_thread(self._places)
         place = found.get(identifier.removeprefix(PREFIX))
         return None if place is None else await self._load(session, place)
 
     async def of(self, session: Session, patient: bytes) -> list[Proposed]:
-        """All that wait for a patient, oldest first."""
+        """Return a patient's proposals, oldest first."""
         places = (await asyncio.to_thread(self._places)).values()
         own = [place for place in places if place.name.startswith(patient.hex())]
         found = [await self._load(session, place) for place in own]
         return sorted((one for one in found if one is not None), key=lambda one: (one.made_s, one.id))
 
     def waiting(self) -> dict[str, bytes]:
-        """Whose signature each proposal waits for, by id without PREFIX. Blocks for the disk."""
+        """Map each proposal's id, without PREFIX, to its patient. Blocks on disk I/O."""
         return {one: bytes.fromhex(place.name.partition(".")[0]) for one, place in self._places().items()}
 
     async def withdraw(self, identifier: str) -> None:
-        """Take a proposal back; a file that was given away stays what it is."""
+        """Delete a proposal. A copy that the patient already has can still be signed."""
         place = (await asyncio.to_thread(self._places)).get(identifier.removeprefix(PREFIX))
         if place is not None:
             await asyncio.to_thread(place.unlink, missing_ok=True)
@@ -115,7 +115,7 @@ class Drafts:
         except (
             ConsentRefused,
             FileNotFoundError,
-        ):  # it ended before anybody signed, or was withdrawn meanwhile
+        ):  # The consent period has ended, or the proposal was withdrawn concurrently.
             return None
         return Proposed(PREFIX + matched[2], patient, raw, says, made_s)
 
@@ -124,11 +124,14 @@ class Drafts:
         places = self._places().values()
         own = sum(place.name.startswith(patient.hex()) for place in places)
         if len(places) >= DRAFTS_MAX or own >= DRAFTS_PER_PATIENT_MAX:
-            raise Refused("gateway.drafts_full", f"{DRAFTS_PER_PATIENT_MAX} a patient, {DRAFTS_MAX} in all")
+            raise Refused(
+                "gateway.drafts_full",
+                f"the limits are {DRAFTS_PER_PATIENT_MAX} per patient and {DRAFTS_MAX} in total",
+            )
         write_atomically(self._folder / f"{patient.hex()}.{identifier.hex()}.json", file, SECRET_MODE)
 
     def _places(self) -> dict[str, Path]:
-        """Where each proposal is, by id; those that waited too long are removed."""
+        """Map each proposal's id to its file, deleting expired files."""
         if not self._folder.is_dir():
             return {}
         found = {}
@@ -148,7 +151,7 @@ class Drafts:
 
 
 def as_resource(one: Proposed) -> dict[str, Any]:
-    """A proposal as the endpoint serves it: `proposed`, with what it says in words."""
+    """Return a proposal as a Consent with the status `proposed` and a plain-language narrative."""
     told = "".join(f"<p>{escape(sentence)}</p>" for sentence in one.says)
     return {
         **msgspec.json.decode(one.file, type=dict[str, Any]),
@@ -159,7 +162,7 @@ def as_resource(one: Proposed) -> dict[str, Any]:
 
 
 def _to_sign(resource: dict[str, Any], base: str) -> dict[str, Any]:
-    """What the patient signs: in force from then on, and with names that hold outside of this endpoint."""
+    """Return the Consent to sign: active, and with references that are independent of this endpoint."""
     if resource.get("status") not in WAITING:
         raise ConsentRefused("Consent.status", f"{resource.get('status')!r}: propose it as `proposed`")
     named = _named(resource, base.rstrip("/") + "/" if base else "")
@@ -170,7 +173,7 @@ def _to_sign(resource: dict[str, Any], base: str) -> dict[str, Any]:
 
 
 def _named(value: Any, base: str) -> Any:
-    """With references by the ledger's ids, where they were given as an address or an identifier."""
+    """Rewrite absolute URLs and ledger identifiers as relative references."""
     if isinstance(value, list):
         return [_named(one, base) for one in value]
     if not isinstance(value, dict):
@@ -185,13 +188,13 @@ def _named(value: Any, base: str) -> Any:
 
 
 async def _read(session: Session, resource: dict[str, Any]) -> tuple[bytes, tuple[str, ...]]:
-    """Whose consent it would be, and what it would say."""
+    """Validate a Consent, and return its patient and its description in sentences."""
     named = identities_in(resource)
     about = resource.get("patient")
     reference = about.get("reference") if isinstance(about, dict) else None
     patient = named.get(str(reference))
     if patient is None:
-        raise ConsentRefused("Consent.patient", f"{str(reference)[:100]} is no patient of the ledger")
+        raise ConsentRefused("Consent.patient", f"{str(reference)[:100]} is not a patient on the ledger")
     settled = await session.state(SETTINGS) or DEFAULTS
     class_map = _stand_in(session.chain_id, patient)
     known = Known(

@@ -1,8 +1,8 @@
-"""Breaking the glass from an application: what it starts, two persons sign, each with the key that their licence names.
+"""Start break-glass access from an application, as a draft that two licensed people must sign.
 
-The endpoint has neither key, only that of the practitioner's shift. So it makes the declaration as a draft: the second
-person signs it (`consilium attestation sign`), the practitioner submits it (`consilium attestation submit`), and from
-then on requests with the purpose BTG are allowed, until the emergency ends.
+The endpoint holds only the practitioner's session key, not the keys bound to their licences. The second person
+signs the draft (`consilium attestation sign`), and the practitioner submits it (`consilium attestation submit`).
+Requests with the purpose BTG are then allowed until the emergency ends.
 """
 
 from __future__ import annotations
@@ -25,20 +25,22 @@ from consilium.ledger.errors import Refused
 
 REASONS: Final[tuple[Reason, ...]] = get_args(Reason)
 HOUR_MS: Final = 3_600_000
-"""So long an emergency opens, where the application does not say until when."""
+"""The default duration of emergency access."""
 NEXT: Final = (
     "The second person reads and signs the draft: consilium attestation sign DRAFT --wallet SECOND",
     "You submit it, with the key that your licence is bound to: "
     "consilium attestation submit DRAFT --node NODE --wallet YOURS",
-    f"Then ask again with the header {PURPOSE_HEADER}: {emergency.PURPOSE}",
+    f"Then repeat the request with the header {PURPOSE_HEADER}: {emergency.PURPOSE}",
 )
 
 
 async def declaration(asker: Asker, patient: bytes, parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """FHIR Parameters with the draft of a declaration, what it says, and what to do with it.
+    """Return FHIR Parameters with a draft emergency declaration, its description and the next steps.
 
-    `parameters` name the `reason`, the `second` person (`Practitioner/…`) and, if they like, `until` when. Raises
-    Refused `gateway.bad_request`; `credential.unknown` where one of both has no licence bound to a key.
+    `parameters` has the `reason`, the `second` person (`Practitioner/…`) and an optional `until`.
+
+    Raises:
+        Refused: `gateway.bad_request`, or `credential.unknown` if either person has no licence bound to a key.
     """
     given = _given(parameters)
     reason = next((one for one in REASONS if one == given.get("reason")), None)
@@ -48,7 +50,7 @@ async def declaration(asker: Asker, patient: bytes, parameters: Mapping[str, Any
     session = asker.session
     if second is None or second == session.identity:
         raise Refused(
-            "gateway.bad_request", "second: the other person's reference, Practitioner/ and their id"
+            "gateway.bad_request", "second: expected a reference to another practitioner, as Practitioner/ID"
         )
     now_ms = await session.tip_ms()
     longest_ms = (await session.state(SETTINGS) or DEFAULTS).glass_ms_max
@@ -83,7 +85,7 @@ async def declaration(asker: Asker, patient: bytes, parameters: Mapping[str, Any
 
 
 def _given(parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """The values by name. A reference is its text."""
+    """Return the parameter values by name, with references as strings."""
     found: dict[str, Any] = {}
     listed = parameters.get("parameter")
     for one in listed if isinstance(listed, list) else []:
@@ -92,7 +94,9 @@ def _given(parameters: Mapping[str, Any]) -> dict[str, Any]:
         value = next((value for name, value in one.items() if name.startswith("value")), None)
         found[str(one.get("name"))] = value.get("reference") if isinstance(value, dict) else value
     if parameters.get("resourceType") != "Parameters" or not found:
-        raise Refused("gateway.bad_request", "the body is no Parameters with `reason` and `second`")
+        raise Refused(
+            "gateway.bad_request", "the body must be a Parameters resource with `reason` and `second`"
+        )
     return found
 
 

@@ -1,8 +1,7 @@
-"""FHIR R4 Consent out: a consent of the ledger as a resource that reads back as the same.
+"""Convert a ledger consent to a FHIR R4 Consent that round-trips exactly.
 
-What HL7 has no word for is written with systems of this project's: the general class, the institution that recorded,
-and the tags of references, since conditions do not know the references themselves. What is written is read once more:
-where that would be another consent, it is refused, and nothing is left out.
+Consilium's own code systems cover what HL7 lacks: the general category, the recording institution, and hashed
+references. The result is parsed again, and rejected if it would mean something different.
 """
 
 from __future__ import annotations
@@ -42,15 +41,16 @@ PATH: Final = "Consent.provision"
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _WITHOUT_END_MS: Final = 253_370_764_800_000
-"""The year 9999, which means without end."""
+"""The start of the year 9999. Later end dates mean open-ended."""
 
 _Json = dict[str, Any]
 
 
 def write_consent(draft: Draft, known: Known, time_ms: int, table: Table | None = None) -> _Json:
-    """The resource. `time_ms` is when it was granted.
+    """Return the FHIR Consent for a ledger consent granted at `time_ms`.
 
-    Raises ConsentRefused where a name is not known here, and where it would not read back as the same.
+    Raises:
+        ConsentRefused: If a party has no known reference, or the result would not round-trip.
     """
     table = table or network_table()
     conditions = {condition.provision: condition for condition in draft.conditions}
@@ -58,7 +58,7 @@ def write_consent(draft: Draft, known: Known, time_ms: int, table: Table | None 
     written = _written(root, conditions.get(0), known, table)
     open_: list[tuple[int, _Json]] = [(0, written)]
     for place, provision in enumerate(below, start=1):
-        # Flat with depths: an exception belongs to the newest provision above it. All conditions are its own.
+        # Provisions are stored flat. Each nests under the latest shallower one, and states all its own conditions.
         parents = [value for depth, value in open_ if depth < provision.depth]
         value = _written(provision, conditions.get(place), known, table)
         parents[-1].setdefault("provision", []).append(value)
@@ -81,13 +81,13 @@ def write_consent(draft: Draft, known: Known, time_ms: int, table: Table | None 
     again = read_consent(resource, replace(known, zone=UTC), 0, table)
     if (again.provisions, again.conditions) != (tuple(draft.provisions), tuple(draft.conditions)):
         raise ConsentRefused(
-            PATH, "has conditions for which FHIR has no word: the file would say something else"
+            PATH, "has conditions that FHIR cannot express, so the exported file would differ in meaning"
         )
     return resource
 
 
 def _policy(known: Known, root: Provision) -> _Json:
-    """A Consent must name a policy or a rule (ppc-1)."""
+    """Return the `policy` or `policyRule` element that invariant ppc-1 requires."""
     if known.policies:
         return {"policy": [{"uri": min(known.policies)}]}
     code = next(code for code, effect in BASE_RULES.items() if effect == root.effect)
@@ -128,17 +128,19 @@ def _labels(
     if level is not None:
         found.append({"system": table.confidentiality_system, "code": CONFIDENTIALITY[level]})
         if provision.effect == "permit" and provision.compartments == [known.class_map.compartment(GENERAL)]:
-            return found  # what is confidential at most normally lies there, as readers know
+            return found  # The confidentiality label already implies the general compartment.
     if provision.compartments is None and (found or provision.depth):
         found.append({"system": RECORD_CLASS, "code": EVERY_CLASS})
     return [*found, *(_label(one, known, table) for one in provision.compartments or [])]
 
 
 def _label(compartment: bytes, known: Known, table: Table) -> dict[str, str]:
-    """The label that means the whole class of a compartment, and no other class."""
+    """Return the security label that means exactly a compartment's category."""
     code = known.class_map.class_of(compartment)
     if code is None:
-        raise ConsentRefused(f"{PATH}.securityLabel", f"the class of {compartment.hex()} is not known here")
+        raise ConsentRefused(
+            f"{PATH}.securityLabel", f"the sensitivity category of {compartment.hex()} is not known here"
+        )
     for label in sorted(table.whole_class):
         if table.classes_of_label(label) == frozenset((code,)):
             return {"system": table.sensitivity_system, "code": label}
@@ -172,13 +174,16 @@ def _conditions(value: _Json, condition: Condition) -> None:
 def _name(names: Mapping[str, bytes], identifier: bytes, path: str) -> str:
     found: Sequence[str] = sorted(name for name, one in names.items() if one == identifier)
     if not found:
-        raise ConsentRefused(path, f"{identifier.hex()} has no name here; the original says it")
+        raise ConsentRefused(
+            path, f"no FHIR reference is known for {identifier.hex()}; see the original Consent"
+        )
     return found[0]
 
 
 def _last(end_ms: int) -> str:
-    """The last time before an end: a whole second where the end is one, else a millisecond, for either stands for all
-    of it."""
+    """Convert an exclusive end to FHIR's inclusive one: the previous second if it is whole, else the previous
+    millisecond.
+    """
     return (
         _written_time(end_ms - 1_000, "seconds")
         if end_ms % 1_000 == 0
@@ -194,4 +199,4 @@ def _written_time(time_ms: int, precision: str) -> str:
     try:
         return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec=precision)
     except OverflowError:
-        raise ConsentRefused(f"{PATH}.period", "lies outside the years that FHIR can write") from None
+        raise ConsentRefused(f"{PATH}.period", "is outside the range of FHIR dates") from None

@@ -1,15 +1,12 @@
-"""FHIR R4 Consent in: what the ledger would hold of it, or why it cannot hold it.
+"""Convert a FHIR R4 Consent to the ledger's representation.
 
-A Consent is translated whole or refused whole: a rule that is left out would permit or deny something else than the
-patient signed. What the chain must not show (labels, dates of data, single records, authors) becomes a condition,
-sealed. The original stays a record, sealed like any other, and the consent on the chain names it.
+A Consent is converted completely or rejected, because dropping a rule would change what the patient signed. Details
+that must stay private (labels, data periods, records, authors) become encrypted conditions. The original is stored
+as an encrypted record, which the ledger consent references.
 
-Provisions are nested in FHIR, flat with depths here: a nested provision has what it states, and for the rest what its
-parent has. A confidentiality label is a high-water mark in a permit (that and lower), a low-water mark in a denial
-(that and higher). Several sensitivity labels in one provision are alternatives. A date that ends a period means the
-end of that day in a stated zone.
-
-What is read in another way than it is written, or says nothing here, is told in `Draft.notes`: a sentence each.
+Nested provisions are flattened with depths, and inherit what they do not state. A confidentiality label is an upper
+bound in a permit and a lower bound in a denial. Several sensitivity labels are alternatives. An end date means the
+end of that day in a given time zone. `Draft.notes` reports each element that was reinterpreted or ignored.
 
 Source: FHIR R4 consent.html, consent-definitions.html; IHE ITI Privacy Consent on FHIR.
 """
@@ -71,7 +68,7 @@ DEFAULT_PURPOSES: Final[Mapping[str, tuple[str, ...]]] = {
     "patient-privacy": ("TREAT",),
     RESEARCH: ("HRESCH",),
 }
-"""For what a permit is that does not say so, by the scope of the consent. Other scopes are not about reading."""
+"""The default purposes of a permit, by consent scope. Other scopes do not concern read access."""
 
 _ID: Final = re.compile(r"[0-9a-f]{32}")
 _UNDERSTOOD: Final = frozenset(
@@ -95,11 +92,14 @@ _HEAD: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """What the institution knows of the names in a Consent.
+    """The local context for resolving a Consent's references.
 
-    `parties` are identities and teams by reference (`Practitioner/7`); `patients` identities of patients and of who
-    may sign for them; `policies` are the URIs of policies that add nothing to the provisions; `references` is what a
-    record refers to, by its own reference. `default_purposes` are the network's for permits that name none, by scope.
+    Attributes:
+        parties: Identities and teams by reference, such as `Practitioner/7`.
+        patients: Patients and their representatives by reference.
+        policies: The URIs of accepted policies that add nothing to the provisions.
+        references: The references that each record makes, by its own reference.
+        default_purposes: The network's purposes for permits that state none, by scope.
     """
 
     patient: bytes
@@ -113,10 +113,10 @@ class Known:
 
 
 class Draft(NamedTuple):
-    """A Consent as the ledger would hold it. `performer` must sign it: the patient, or who speaks for the patient.
+    """A Consent in the ledger's representation, ready for `performer` (the patient or a representative) to sign.
 
-    `transferable` lets its recipients pass it on, once. `notes` are sentences on what was read in another way than it
-    is written: to be shown to who signs.
+    `transferable` lets recipients delegate it once. `notes` describe reinterpretations and must be shown to the
+    signer.
     """
 
     patient: bytes
@@ -129,7 +129,7 @@ class Draft(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
-    """One provision on its way: everything inherited and stated, nothing sealed yet."""
+    """A provision with its inherited values resolved and its conditions still in plain text."""
 
     effect: Effect
     period: Interval
@@ -146,18 +146,20 @@ class _Rule:
 
 
 def read_consent(resource: Mapping[str, Any], known: Known, now_ms: int, table: Table | None = None) -> Draft:
-    """What a FHIR R4 Consent means on the ledger at block time `now_ms`. Raises ConsentRefused: element and reason."""
+    """Convert a FHIR R4 Consent as of block time `now_ms`. Raises ConsentRefused with the element and the reason."""
     table = table or network_table()
     resource, tidying = tidied(resource, table)
     findings = check_resource(resource)
     faults = findings.faults
     if faults or resource.get("resourceType") != "Consent":
-        path, reason = faults[0] if faults else ("resourceType", "is no Consent")
+        path, reason = faults[0] if faults else ("resourceType", "is not Consent")
         raise ConsentRefused(path, reason)
     performer = _head(resource, known)
     root = resource.get("provision")
     if root is None:
-        raise ConsentRefused("Consent.provision", "is missing: there is no rule but the policy")
+        raise ConsentRefused(
+            "Consent.provision", "is missing: the ledger cannot enforce a policy without provisions"
+        )
     stated = _base_rule(resource)
     start = None
     if "dateTime" in resource and "start" not in root.get("period", {}):
@@ -166,7 +168,7 @@ def read_consent(resource: Mapping[str, Any], known: Known, now_ms: int, table: 
         stated or "permit", Interval(start, None), None, None, (), None, None, None, None, None, None, None
     )
     if stated is None and "type" not in root:
-        raise ConsentRefused("Consent.provision.type", "neither it nor a base rule says permit or deny")
+        raise ConsentRefused("Consent.provision.type", "is missing, and no policyRule says permit or deny")
     reader = _Reader(known, table, _scope(resource, known))
     reader.notes += [*tidying, *(" ".join(remark) for remark in findings.remarks), *_unused(resource)]
     reader.walk(root, nothing, 0, "Consent.provision")
@@ -177,9 +179,7 @@ def read_consent(resource: Mapping[str, Any], known: Known, now_ms: int, table: 
         )
     for place, provision in enumerate(draft.provisions):
         if provision.not_after <= now_ms:
-            raise ConsentRefused(
-                "Consent.provision", f"provision {place} is over: it permits and denies nothing"
-            )
+            raise ConsentRefused("Consent.provision", f"provision {place} has already expired")
     extensions = [
         one.get("valueBoolean") for one in resource.get("extension", []) if one["url"] == TRANSFERABLE
     ]
@@ -187,31 +187,31 @@ def read_consent(resource: Mapping[str, Any], known: Known, now_ms: int, table: 
 
 
 def _scope(resource: Mapping[str, Any], known: Known) -> str:
-    """What the consent is about, of those that are about reading."""
+    """Return the consent's scope code, which must concern read access."""
     codes = {one.get("code") for one in resource["scope"].get("coding", []) if one.get("system") == SCOPE}
     for code in codes:
         if len(codes) == 1 and code in known.default_purposes:
             return str(code)
-    raise ConsentRefused("Consent.scope", "is not patient-privacy: the ledger decides about reading only")
+    raise ConsentRefused("Consent.scope", "is not patient-privacy: the ledger controls read access only")
 
 
 def _unused(resource: Mapping[str, Any]) -> list[str]:
-    """What says nothing here, and is said to."""
+    """Return a note for each element that has no effect on the ledger."""
     found = []
     if any(one.get("verified") is False for one in resource.get("verification", [])):
-        found.append(
-            "Consent.verification says that nobody verified it: the signature on the ledger is what counts"
-        )
+        found.append("Consent.verification marks it as not verified: only the signature on the ledger counts")
     if any(one.get("url") != TRANSFERABLE for one in resource.get("extension", [])):
-        found.append("Consent.extension is not understood, and changes nothing")
+        found.append("Consent.extension is not supported and was ignored")
     return found
 
 
 def _head(resource: Mapping[str, Any], known: Known) -> bytes:
-    """Everything but the rules. Returns who performs the consent."""
+    """Validate everything except the provisions, and return the performer's identity."""
     _only(resource, _HEAD, "Consent")
     if resource["status"] != "active":
-        raise ConsentRefused("Consent.status", f"is {resource['status']}: only an active consent holds")
+        raise ConsentRefused(
+            "Consent.status", f"is {resource['status']}: only an active consent can be granted"
+        )
     _scope(resource, known)
     patient = resource.get("patient", {}).get("reference")
     if known.patients.get(patient) != known.patient:
@@ -223,7 +223,9 @@ def _head(resource: Mapping[str, Any], known: Known) -> bytes:
     performers = [one.get("reference") for one in resource.get("performer", [])] or [patient]
     if len(performers) != 1 or performers[0] not in known.patients:
         named = ", ".join(str(one) for one in performers)
-        raise ConsentRefused("Consent.performer", f"{named} is nobody who can sign on the ledger")
+        raise ConsentRefused(
+            "Consent.performer", f"{named} is not a single person who can sign on the ledger"
+        )
     return known.patients[performers[0]]
 
 
@@ -240,10 +242,10 @@ def _base_rule(resource: Mapping[str, Any]) -> Effect | None:
 def _only(value: Mapping[str, Any], understood: frozenset[str], path: str) -> None:
     for name in value:
         if name.removeprefix("_") not in understood:
-            raise ConsentRefused(f"{path}.{name}", "is not understood, and might change what is permitted")
+            raise ConsentRefused(f"{path}.{name}", "is not supported, and might change what is permitted")
     if "modifierExtension" in value:
         raise ConsentRefused(
-            f"{path}.modifierExtension", "changes the meaning in a way that is not known here"
+            f"{path}.modifierExtension", "changes the meaning in a way that is not supported"
         )
 
 
@@ -267,7 +269,7 @@ class _Reader:
             self.walk(below, rule, depth + 1, f"{path}.provision[{index}]")
 
     def draft(self, performer: bytes) -> Draft:
-        """The provisions in the order of their depths, with their conditions."""
+        """Build the draft, with provisions sorted by depth."""
         provisions: list[Provision] = []
         conditions: list[Condition] = []
         for depth, rule in sorted(self._rules, key=lambda one: one[0]):
@@ -301,7 +303,7 @@ class _Reader:
         if effect == "permit":
             purposes = self._permitted(purposes, path)
         if "extension" in value:
-            self.notes.append(f"{path}.extension is not understood, and changes nothing")
+            self.notes.append(f"{path}.extension is not supported and was ignored")
         data = self._data(value, path, effect)
         return _Rule(
             effect=effect,
@@ -334,7 +336,7 @@ class _Reader:
             place = f"{path}.actor[{index}]"
             roles = [(c.get("system"), c.get("code")) for c in actor["role"].get("coding", [])]
             if not any((PARTICIPATION, role) in roles for role in RECIPIENTS):
-                raise ConsentRefused(f"{place}.role", "is no recipient of information")
+                raise ConsentRefused(f"{place}.role", "is not an information recipient (IRCP or PRCP)")
             reference = actor["reference"].get("reference")
             if reference not in self._known.parties:
                 raise ConsentRefused(f"{place}.reference", f"{reference} is not on the ledger")
@@ -342,12 +344,12 @@ class _Reader:
         return tuple(dict.fromkeys(found))
 
     def _actions(self, value: Mapping[str, Any], path: str) -> None:
-        """Reading is all that is decided here: a rule about writing only says nothing, and is not taken for more."""
+        """Reject actions that do not include `access`, so that a rule about writing is never applied to reading."""
         for index, action in enumerate(value.get("action", [])):
             codes = [c.get("code") for c in action.get("coding", []) if c.get("system") == CONSENT_ACTION]
             if "access" not in codes:
                 raise ConsentRefused(
-                    f"{path}.action[{index}]", "is not access: the ledger decides on nothing else"
+                    f"{path}.action[{index}]", "is not access, the only action that the ledger controls"
                 )
 
     def _purposes(self, value: Mapping[str, Any], parent: _Rule, path: str) -> tuple[str, ...] | None:
@@ -358,30 +360,28 @@ class _Reader:
             code = coding.get("code")
             if coding.get("system") != ACT_REASON or code not in PURPOSES:
                 named = f"{coding.get('system')}|{code}"
-                raise ConsentRefused(f"{path}.purpose[{index}]", f"{named} is no known purpose of use")
+                raise ConsentRefused(f"{path}.purpose[{index}]", f"{named} is not a known purpose of use")
             found.append(code)
         return _bounded(found, PURPOSES_PER_CONSENT_MAX, f"{path}.purpose")
 
     def _permitted(self, purposes: tuple[str, ...] | None, path: str) -> tuple[str, ...]:
-        """For what a permit is: the network's default for the scope where it does not say so."""
+        """Return a permit's purposes, using the network's default for the scope if it states none."""
         if purposes is None:
             purposes = self._known.default_purposes[self._scope]
             if not purposes:
                 raise ConsentRefused(
-                    f"{path}.purpose", "a permit must say for what: the network has no default"
+                    f"{path}.purpose", "a permit must state a purpose, because the network has no default"
                 )
             told = ", ".join(purposes)
             self.notes.append(
-                f"{path} permits without a purpose: it counts for {told}, the default for {self._scope}"
+                f"{path} permits without a purpose: it applies to {told}, the default for {self._scope}"
             )
         if self._scope == RESEARCH:
             if not all(covers("HRESCH", one) for one in purposes):
                 raise ConsentRefused(
                     "Consent.scope", f"is research, but {path} permits {', '.join(purposes)}"
                 )
-            told = (
-                "Consent.scope is research: the ledger decides who reads, and not who takes part in a study"
-            )
+            told = "Consent.scope is research: the ledger controls read access, not participation in a study"
             if told not in self.notes:
                 self.notes.append(told)
         return purposes
@@ -389,7 +389,10 @@ class _Reader:
     def _labels(
         self, value: Mapping[str, Any], parent: _Rule, path: str
     ) -> tuple[tuple[str, ...], str | None]:
-        """Sensitivities and confidentiality. Stating one axis lifts what the parent states on the other."""
+        """Return a provision's sensitivity labels and confidentiality level.
+
+        Stating either replaces both of the parent's.
+        """
         if "securityLabel" not in value:
             return parent.sensitivities, parent.level
         sensitivities: list[str] = []
@@ -406,10 +409,12 @@ class _Reader:
                 sensitivities.append(f"{RECORD_LABEL}|{code}")
             elif system == self._table.sensitivity_system and self._table.classes_of_label(code or ""):
                 raise ConsentRefused(
-                    f"{path}.securityLabel[{index}]", f"{code} is only a part of what a compartment holds"
+                    f"{path}.securityLabel[{index}]", f"{code} covers only part of a sensitivity category"
                 )
             else:
-                raise ConsentRefused(f"{path}.securityLabel[{index}]", f"{system}|{code} is no known label")
+                raise ConsentRefused(
+                    f"{path}.securityLabel[{index}]", f"{system}|{code} is not a known security label"
+                )
         permit = value.get("type", parent.effect) == "permit"
         chosen = (max if permit else min)(levels, key=CONFIDENTIALITY.index) if levels else None
         return tuple(sensitivities), chosen
@@ -419,18 +424,21 @@ class _Reader:
             return parent.types
         for index, coding in enumerate(value["class"]):
             if coding.get("system") != RESOURCE_TYPES or "code" not in coding:
-                raise ConsentRefused(f"{path}.class[{index}]", "is no type of resource")
+                raise ConsentRefused(f"{path}.class[{index}]", "is not a resource type")
             if coding["code"] not in resource_types():
                 raise ConsentRefused(
-                    f"{path}.class[{index}]", f"{coding['code'][:64]} is no resource of FHIR R4"
+                    f"{path}.class[{index}]", f"{coding['code'][:64]} is not a FHIR R4 resource type"
                 )
         return _bounded([coding["code"] for coding in value["class"]], NAMES_MAX, f"{path}.class")
 
     def _data(
         self, value: Mapping[str, Any], path: str, effect: Effect
     ) -> dict[str, tuple[str, ...] | None] | None:
-        """Which records are meant: *instance*, one; *related*, it and what it refers to; *dependents*, it and what
-        refers to it; *authoredby*. *related* is often written where *dependents* is meant: a denial takes both."""
+        """Return the records that `provision.data` selects, by meaning.
+
+        *instance* is one record, *related* adds what it references, and *dependents* adds what references it.
+        Authors often write *related* for *dependents*, so a denial covers both.
+        """
         if "data" not in value:
             return None
         found: dict[str, list[str]] = {"instance": [], "authoredby": [], "related": [], "institution": []}
@@ -441,10 +449,12 @@ class _Reader:
             if meaning == "authoredby" and reference.startswith(f"{IDENTITY_SYSTEM}:"):
                 meaning = "institution"
             if meaning == "related" and reference not in self._known.references:
-                raise ConsentRefused(f"{path}.data[{index}]", f"what {reference} refers to is not known here")
+                raise ConsentRefused(
+                    f"{path}.data[{index}]", f"the resources that {reference} refers to are not known here"
+                )
             names = [reference]
             if effect == "deny" and plain_reference(reference) != reference:
-                # Headers may name the record with its server or without: a denial means it either way.
+                # Record headers may include or omit the server, and a denial must match both forms.
                 names.append(plain_reference(reference))
             if meaning == "related":
                 place = "instance" if effect == "permit" else "related"
@@ -452,7 +462,9 @@ class _Reader:
             else:
                 found["related" if meaning == "dependents" else meaning] += names
         if len([meaning for meaning in found if found[meaning]]) > 1:
-            raise ConsentRefused(f"{path}.data", "mixes meanings: which of them must hold is not said")
+            raise ConsentRefused(
+                f"{path}.data", "mixes several meanings, and FHIR does not define how they combine"
+            )
         return {
             meaning: _bounded(found[meaning], REFERENCES_MAX, f"{path}.data") or None for meaning in found
         }
@@ -460,7 +472,10 @@ class _Reader:
     # --- onto the ledger ---
 
     def _compartments(self, rule: _Rule) -> list[bytes] | None:
-        """Sensitivities are compartments; what is confidential at most normally lies in the general one."""
+        """Map a rule's sensitivity labels to compartments.
+
+        A permit up to normal confidentiality maps to the general one.
+        """
         class_map = self._known.class_map
         if f"{RECORD_CLASS}|{EVERY_CLASS}" in rule.sensitivities:
             return None
@@ -500,27 +515,27 @@ class _Reader:
 
 
 def _within(own: Interval | None, parent: Interval, path: str) -> Interval:
-    """A nested period is a part of its parent's."""
+    """Intersect a nested provision's period with its parent's."""
     if own is None:
         return parent
     starts = [one for one in (own.start_ms, parent.start_ms) if one is not None]
     ends = [one for one in (own.end_ms, parent.end_ms) if one is not None]
     found = Interval(max(starts) if starts else None, min(ends) if ends else None)
     if found.start_ms is not None and found.end_ms is not None and found.start_ms >= found.end_ms:
-        raise ConsentRefused(f"{path}.period", "lies outside the time of the consent")
+        raise ConsentRefused(f"{path}.period", "is outside the period of the parent provision")
     return found
 
 
 def _bounded(found: Sequence[str], count_max: int, path: str) -> tuple[str, ...]:
-    """Each once. Refused here, where the element can be named, and not by the ledger."""
+    """Remove duplicates and check the limit here, where the error can name the element."""
     once = tuple(dict.fromkeys(found))
     if len(once) > count_max:
-        raise ConsentRefused(path, f"names {len(once)}; the ledger holds {count_max}")
+        raise ConsentRefused(path, f"has {len(once)} items; the ledger's limit is {count_max}")
     return once
 
 
 def _named(reference: Mapping[str, Any]) -> str | None:
-    """A literal reference; or the tag of one, or an institution's id, as `consent_fhir_out` writes them."""
+    """Return a literal reference, or a hashed reference or institution id as `fhir_export` writes them."""
     literal = reference.get("reference")
     if isinstance(literal, str):
         return literal

@@ -1,8 +1,7 @@
-"""Taking in a FHIR Consent: the original sealed as a record, and what it means granted on the ledger.
+"""Import a FHIR Consent: store the original as an encrypted record, then grant it on the ledger.
 
-The original is sealed first, to the restricted class, so that what the patient signed is kept whatever the ledger
-says of it; the consent on the chain names that record. A Consent that cannot be represented is refused before
-anything is sealed.
+The original is stored first, in the restricted category, so that the signed document is kept even if the grant
+fails. A Consent that the ledger cannot represent is rejected before anything is stored.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ CONSENT_BYTES_MAX: Final = 1024 * 1024
 
 
 class TakenIn(NamedTuple):
-    """The consent on the chain, the record that keeps its original, and what it was read as."""
+    """The ids of the granted consent and of its stored original, and the parsed draft."""
 
     consent: bytes
     source: bytes
@@ -35,14 +34,14 @@ class TakenIn(NamedTuple):
 
 
 def read_original(raw: bytes, known: Known, now_ms: int) -> Draft:
-    """What the bytes of a FHIR Consent mean. Raises Refused `bundle.oversized`, ConsentRefused."""
+    """Parse and convert a FHIR Consent file. Raises Refused `bundle.oversized`, ConsentRefused."""
     if len(raw) > CONSENT_BYTES_MAX:
         raise Refused("bundle.oversized", f"{len(raw)} bytes; the limit is {CONSENT_BYTES_MAX}")
     return read_consent(consent_from_json(raw), known, now_ms)
 
 
 def original_payload(raw: bytes) -> Payload:
-    """The original as a record of the restricted class."""
+    """Return the original Consent as a record payload in the restricted category."""
     identifier = consent_from_json(raw).get("id") or ""
     header = HeaderFields("Consent", identifier[:RESOURCE_ID_CHARS_MAX], FHIR_JSON, labels=("R",))
     return Payload(raw, header, (RESTRICTED,))
@@ -57,10 +56,11 @@ async def take_consent(
     vaults: Sequence[RpcClient] = (),
     countersignature: Attestation | None = None,
 ) -> TakenIn:
-    """Seal the original as `institution`, then grant as `performer`: the patient, or who signed for the patient.
+    """Record the original as `institution`, then grant the consent as `performer` (the patient or a representative).
 
-    Raises as `read_original`, `recording.import_records` and `consenting.grant_provisions`; `consent.not_the_patient`
-    where `performer` is not who the Consent names.
+    Raises:
+        Refused: `consent.not_the_patient` if the Consent names another performer, or as `read_original`,
+            `records.import_records` and `consenting.grant_provisions`.
     """
     now_ms = int((await institution.rpc.status())["tip_time_ms"])
     draft = read_original(raw, known, now_ms)

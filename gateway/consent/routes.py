@@ -1,14 +1,14 @@
-"""Consents, accountings and emergencies over HTTP.
+"""HTTP routes for consents, accountings of disclosures and break-glass.
 
-    POST   Consent                           propose one; it waits for the patient's signature
-    GET    Consent?patient=…                 what lets you read, and what is proposed
+    POST   Consent                           propose a consent for the patient to sign
+    GET    Consent?patient=…                 consents that apply to you, and proposals
     GET    Consent/proposed-…/$to-sign       the file for `consilium consent import`
-    GET    AuditEvent?patient=…              who asked for the patient's records, and who received them
-    GET    AuditEvent/…/$receipt             the proof of one line
-    GET    AuditEvent/$proof?patient=…       the proof of all lines: none is missing
-    POST   Patient/…/$break-the-glass        an emergency, for two persons to sign
+    GET    AuditEvent?patient=…              who requested and who received the patient's records
+    GET    AuditEvent/…/$receipt             the proof of one log entry
+    GET    AuditEvent/$proof?patient=…       the proof that the log is complete
+    POST   Patient/…/$break-the-glass        an emergency declaration for two people to sign
 
-Both are searched as charts are: `search` is handed what the ledger says in their place.
+Consents and AuditEvents are presented to `search` as charts.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ SERVED: Final = Served(
 
 
 def routes(askers: Askers, proposals: Drafts, accountings: Accountings) -> list[web.RouteDef]:
-    """All of these; they come before what reads and searches any type."""
+    """Return these routes. Register them before the generic read and search routes."""
     served = _Decisions(askers, proposals, accountings)
     proposed, granted = f"{drafts.PREFIX}[0-9a-f]{{32}}", f"{consents.PREFIX}[0-9a-f]{{32}}"
     event = ROOT + "/AuditEvent/{id:[0-9a-f]{64}}"
@@ -94,17 +94,17 @@ class _Decisions:
         asker = await self._who(request, interaction, "Consent")
         found = await self._drafts.find(asker.session, request.match_info["id"])
         if found is None or asker.patient not in (None, found.patient):
-            raise Refused("gateway.not_found", "no such proposal waits for a signature")
+            raise Refused("gateway.not_found", "the proposed consent does not exist or has expired")
         return found
 
     async def read_consent(self, request: web.Request) -> web.StreamResponse:
         asker = await self._who(request, "r", "Consent")
         found = await consents.find(asker.session, request.match_info["id"], asker.patient)
         if found is None:
-            raise Refused("gateway.not_found", "no such consent lets you read")
+            raise Refused("gateway.not_found", "no active consent with this id applies to you")
         return await answer(request, found)
 
-    # --- who read ---
+    # --- access log ---------------------------------------------------------------------------------------------------
 
     async def read_event(self, request: web.Request) -> web.StreamResponse:
         asker = await self._who(request, "r", accounting.TYPE)
@@ -143,4 +143,6 @@ class _Decisions:
 
 
 def _forgotten() -> Refused:
-    return Refused("gateway.not_found", "search for AuditEvents by patient first: they are kept for minutes")
+    return Refused(
+        "gateway.not_found", "search for AuditEvents by patient first: results are cached for a few minutes"
+    )

@@ -1,4 +1,4 @@
-"""Code systems of FHIR's Consent, and how one is refused."""
+"""Code systems for FHIR Consent, and the error for unsupported Consents."""
 
 from __future__ import annotations
 
@@ -16,22 +16,25 @@ CONSENT_ACTION: Final = "http://terminology.hl7.org/CodeSystem/consentaction"
 RESOURCE_TYPES: Final = "http://hl7.org/fhir/resource-types"
 POLICY_RULE: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 REFERENCE_TAG: Final = "urn:consilium:reference-tag"
-"""The system of references that are known by their tags alone, as headers and conditions have them."""
+"""The identifier system for hashed references, as stored in record headers and conditions."""
 RECORD_CLASS: Final = "urn:consilium:record-class"
-"""The system of classes of records by their names here, for which HL7 has no label: `general`, and EVERY_CLASS."""
+"""The code system for sensitivity categories that have no HL7 label: `general` and EVERY_CLASS."""
 EVERY_CLASS: Final = "all"
-"""Said where a label or the provision above would else narrow it."""
+"""Means all categories. It overrides a restriction implied by a label or a parent provision."""
 RECORD_LABEL: Final = "urn:consilium:record-label"
-"""The system of sensitivities that are only a part of a class: the rule is about records that have the label."""
+"""The code system for labels that cover only part of a category. The rule applies to records with that label."""
 TRANSFERABLE: Final = "urn:consilium:transferable"
-"""The extension that says whether a consent may be passed on, once."""
+"""The extension that allows recipients to delegate a consent once."""
 RECIPIENTS: Final = ("IRCP", "PRCP")
-"""Roles of an actor that receives information."""
+"""The actor roles that mean a recipient of information."""
 BASE_RULES: Final[Mapping[str, Effect]] = {"OPTIN": "permit", "OPTOUT": "deny"}
 
 
 class ConsentRefused(Refused):
-    """A Consent that the ledger cannot represent. `path` is the element, `reason` why."""
+    """Raised for a Consent that the ledger cannot represent.
+
+    `path` is the element, and `reason` explains the problem.
+    """
 
     def __init__(self, path: str, reason: str) -> None:
         super().__init__("consent.not_representable", f"{path}: {reason}")

@@ -1,7 +1,7 @@
-"""FHIR Consents as systems and people save them: other encodings, empty members, codes in other letters.
+"""Normalise FHIR Consents that differ in encoding, empty elements or the case of codes.
 
-What says the same in another way is read, and a sentence says how. What might limit a rule is never guessed: an empty
-list of recipients is what a form leaves behind in which nobody was chosen, and to leave it out would mean everybody.
+Each normalisation produces a note for the user. An empty element that could restrict a rule is rejected: a form
+with no selection leaves an empty recipient list, and dropping that list would permit everyone.
 """
 
 from __future__ import annotations
@@ -41,36 +41,45 @@ _CODES: Final[Mapping[str, tuple[str, ...]]] = {
     "type": ("deny", "permit"),
     "meaning": ("authoredby", "dependents", "instance", "related"),
 }
-"""Elements of a Consent that are codes without a system."""
+"""The Consent elements of type `code`, with their allowed values."""
 _BEYOND: Final = re.compile(r"\+?0*[1-9][0-9]{4,}-")
-"""A year of more than four digits, as programs write the end of their own calendars."""
+"""Matches a year of more than four digits, which some programs write to mean "no end"."""
 _LAST_DATE: Final = "9999-12-31"
 _HARMLESS: Final = frozenset(
     {"display", "extension", "id", "provision", "purpose", "text", "userSelected", "version"}
 )
-"""What limits no rule where it is empty. An empty purpose is none, which has a meaning of its own."""
+"""Elements that cannot restrict a rule if they are empty.
+
+An empty purpose counts as absent, which has its own meaning.
+"""
 _NOT_READ: Final = frozenset({"contained", "extension", "meta", "text"})
 
 
 def consent_from_json(raw: bytes) -> dict[str, Any]:
-    """The resource in a file: UTF-8, UTF-16 or UTF-32, with or without a byte order mark. Raises ConsentRefused, also
-    where a member comes twice: one reader would take the first, another the last."""
+    """Parse a Consent file in UTF-8, UTF-16 or UTF-32, with or without a byte order mark.
+
+    Raises:
+        ConsentRefused: If the file is not a JSON object, or has a duplicate key.
+    """
     try:
         text = raw.decode(json.detect_encoding(raw)).removeprefix("\ufeff")
         resource = read_json(text.encode(), DEPTH_MAX, VALUES_MAX)
     except UnicodeError:
-        raise ConsentRefused("Consent", "is no text in UTF-8 or UTF-16") from None
+        raise ConsentRefused("Consent", "is not UTF-8 or UTF-16 text") from None
     except Refused as refusal:
-        told = "" if refusal.code == "bundle.duplicate_key" else "is no JSON: "
+        told = "" if refusal.code == "bundle.duplicate_key" else "is not valid JSON: "
         raise ConsentRefused("Consent", f"{told}{refusal.detail}") from None
     if not isinstance(resource, dict):
-        raise ConsentRefused("Consent", "is no JSON object")
+        raise ConsentRefused("Consent", "is not a JSON object")
     return resource
 
 
 def tidied(resource: Mapping[str, Any], table: Table) -> tuple[dict[str, Any], tuple[str, ...]]:
-    """The resource without empty members and with codes as their systems write them, and a sentence for each change.
-    Raises ConsentRefused where something is empty that might limit a rule."""
+    """Remove empty elements and normalise codes. Return the resource and a note for each change.
+
+    Raises:
+        ConsentRefused: If an empty element could restrict a rule.
+    """
     tidy = _Tidy(table)
     return tidy.members(resource, "Consent"), tuple(dict.fromkeys(tidy.notes))
 
@@ -93,7 +102,7 @@ class _Tidy:
         }
 
     def value(self, name: str, value: Any, path: str) -> Any:
-        """A member's value, tidied; an empty one where nothing is left of it."""
+        """Return the normalised value of an element, which may be empty."""
         if name in _NOT_READ:
             return value
         if isinstance(value, dict):
@@ -104,17 +113,19 @@ class _Tidy:
         if isinstance(value, str) and name in _CODES:
             return self._code(value, _CODES[name], path)
         if name == "end" and isinstance(value, str) and _BEYOND.match(value):
-            self.notes.append(f"{path} {value[:32]!r} lies beyond all dates: it was read as without end")
+            self.notes.append(f"{path} {value[:32]!r} is after the year 9999 and was read as open-ended")
             return _LAST_DATE
         return value
 
     def members(self, value: Mapping[str, Any], path: str) -> dict[str, Any]:
-        """An object without its empty members."""
+        """Return a normalised object without its empty elements."""
         found = {}
         for name, item in value.items():
             place = f"{path}.{name}"
             if name.startswith("_") and path.startswith("Consent.provision") and name[1:] not in value:
-                raise ConsentRefused(place, "says in an extension alone what might limit the rule")
+                raise ConsentRefused(
+                    place, "has only an extension and no value, so its effect on the rule is unknown"
+                )
             tidy = self.value(name, item, place)
             if _is_empty(tidy):
                 self._empty(name, place)
@@ -134,11 +145,11 @@ class _Tidy:
 
     def _empty(self, name: str, path: str) -> None:
         if path.startswith("Consent.provision") and name not in _HARMLESS:
-            raise ConsentRefused(path, "is empty: it might limit the rule, and does not say how")
-        self.notes.append(f"{path} is empty, and was left out")
+            raise ConsentRefused(path, "is empty, so its effect on the rule is unknown")
+        self.notes.append(f"{path} is empty and was ignored")
 
     def _code(self, code: str, known: Iterable[str], path: str) -> str:
-        """The code that differs in letter case and outer spaces alone, where there is exactly one."""
+        """Return the one known code that matches, ignoring case and surrounding spaces, or else the code unchanged."""
         if code in known:
             return code
         meant = [one for one in known if one.casefold() == code.strip().casefold()]

@@ -1,4 +1,4 @@
-"""The CapabilityStatement: exactly what is served, put together from what each part of the endpoint says of itself.
+"""Build the CapabilityStatement from the capabilities that each component of the FHIR endpoint declares.
 
 Source: FHIR R4 capabilitystatement.html, http.html#capabilities.
 """
@@ -16,9 +16,11 @@ FHIR_VERSION: Final = "4.0.1"
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """What a part of the endpoint serves. `interactions` (`read`, `search-type`) and `operations` (name → canonical URL
-    of the definition) are by type; `""` stands for the whole system. `parameters` are `searchParam` elements by type,
-    `details` other elements of a type's entry, such as `searchInclude`."""
+    """The FHIR capabilities of one endpoint component.
+
+    All mappings are keyed by resource type, and `""` means system level. `operations` maps names to canonical URLs,
+    `parameters` holds `searchParam` elements, and `details` holds other elements such as `searchInclude`.
+    """
 
     interactions: Mapping[str, Sequence[str]] = field(default_factory=dict)
     operations: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
@@ -28,7 +30,7 @@ class Served:
 
 
 def statement(parts: Iterable[Served], base: str, date: str) -> dict[str, Any]:
-    """The CapabilityStatement of all parts together. `date` is when this program was started."""
+    """Merge the components' capabilities into a CapabilityStatement. `date` is the process's start time."""
     served = list(parts)
     names = sorted(
         {
@@ -51,7 +53,10 @@ def statement(parts: Iterable[Served], base: str, date: str) -> dict[str, Any]:
         "date": date,
         "kind": "instance",
         "software": {"name": "Consilium", "version": consilium.__version__},
-        "implementation": {"description": "Patients' charts, as far as the asker may read them", "url": base},
+        "implementation": {
+            "description": "Patient charts, limited to what the requester may read",
+            "url": base,
+        },
         "fhirVersion": FHIR_VERSION,
         "format": ["application/fhir+json", "application/fhir+xml"],
         "rest": [rest],

@@ -1,9 +1,9 @@
-"""Silence is not "none": what every list says of what may be missing.
+"""The standard warning that a search result or list may be incomplete.
 
-The text is the same for every patient. So it tells nothing of the one who is asked about, and people learn to read it.
+The text is identical for every patient, so it does not reveal whether any records were withheld.
 
-    bundle["entry"].append(silence.entry())              # of a search, of `$everything`
-    section["emptyReason"] = silence.NO_INFORMATION      # of a section without an entry
+    bundle["entry"].append(partial_results.entry())          # searches and `$everything`
+    section["emptyReason"] = partial_results.NO_INFORMATION  # empty sections
 
 Source: FHIR R4 search.html#3.1.1.4.5 (outcome entries), valueset-list-empty-reason.html.
 """
@@ -13,12 +13,12 @@ from __future__ import annotations
 from typing import Any, Final
 
 TEXT: Final = (
-    "This may not be everything. Other institutions may have records that the patient has not opened to you, or that "
-    "nobody has brought here. That something is not listed does not mean that there is none."
+    "This may not be everything. Other institutions may hold records that the patient has not shared with "
+    "you, or that have not been imported. An item that is not listed may still exist."
 )
 REMEDY: Final = (
-    "Ask the patient. The patient can permit more, and a treatment can be attested. Where a life is at risk, break the "
-    "glass (`Patient/[id]/$break-the-glass`), and ask with the header `Purpose-Of-Use: BTG`."
+    "Ask the patient, who can extend their consent, or have the treatment relationship attested. If life is "
+    "at risk, break the glass (`Patient/[id]/$break-the-glass`) and send the header `Purpose-Of-Use: BTG`."
 )
 NO_INFORMATION: Final[dict[str, Any]] = {
     "coding": [
@@ -30,11 +30,11 @@ NO_INFORMATION: Final[dict[str, Any]] = {
     ],
     "text": "No information. This does not mean that there is none.",
 }
-"""The `emptyReason` of a list or a section in which nothing stands, unless an author wrote that there is none."""
+"""The `emptyReason` of an empty list or section, unless an author explicitly recorded that there are no entries."""
 
 
 def outcome() -> dict[str, Any]:
-    """The note as an OperationOutcome."""
+    """Return the warning as an OperationOutcome."""
     issue = {
         "severity": "information",
         "code": "informational",
@@ -45,5 +45,5 @@ def outcome() -> dict[str, Any]:
 
 
 def entry() -> dict[str, Any]:
-    """The note as an entry of a Bundle. It counts for no `total`, and is no match."""
+    """Return the warning as a Bundle entry. It is not a match and does not count towards `total`."""
     return {"resource": outcome(), "search": {"mode": "outcome"}}

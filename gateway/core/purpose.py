@@ -1,7 +1,7 @@
-"""For what purpose a single request is: an application that runs already need not get another token for each.
+"""Let a request override its token's purpose of use, so that an application needs only one token.
 
-So a request may say in a header one of the purposes for which the application is registered, or that the glass is
-broken. That opens nothing by itself: the ledger decides for this purpose, and logs it.
+The header may name a purpose for which the application is registered, or break-glass. The header grants no access:
+the ledger still decides on the request and logs its purpose.
 """
 
 from __future__ import annotations
@@ -18,8 +18,11 @@ PURPOSE_HEADER: Final = "Purpose-Of-Use"
 
 
 def for_purpose(asker: Asker, stated: str | None) -> Asker:
-    """The asker with the purpose that a request states, if it states one. Raises Refused `gateway.bad_request`
-    where it is neither the token's, nor one of the application's, nor one of an emergency."""
+    """Return the requester with the purpose that the request states, if any.
+
+    Raises:
+        Refused: `gateway.bad_request` unless it is the token's, the application's or an emergency purpose.
+    """
     purpose = (stated or asker.purpose).strip()
     if purpose == asker.purpose:
         return asker

@@ -1,4 +1,4 @@
-"""Who asks the endpoint: a person of the institution, in a session of their own, through an application."""
+"""The authenticated requester: a staff member who calls the FHIR endpoint through an application."""
 
 from __future__ import annotations
 
@@ -11,29 +11,32 @@ TREATMENT: Final = "TREAT"
 
 
 class Scopes(Protocol):
-    """What an application was let do, by SMART's scopes (version 2)."""
+    """The SMART v2 scopes granted to an application."""
 
     def may(self, interaction: str, resource_type: str) -> bool:
-        """Whether it may create, read, update, delete or search (`c`, `r`, `u`, `d`, `s`) resources of this type."""
+        """Return whether the scopes allow an interaction (`c`, `r`, `u`, `d` or `s`) on a resource type."""
         ...
 
 
 class Everything:
-    """Implements `Scopes` for whoever is not limited."""
+    """`Scopes` that allow every interaction."""
 
     def may(self, interaction: str, resource_type: str) -> bool:
-        """See `Scopes`."""
+        """Return True."""
         return True
 
 
 @dataclass(frozen=True, slots=True)
 class Asker:
-    """`session` speaks for the practitioner at the institution's own node, with the node's token, so that the ledger
-    logs the person and not this process.
+    """The practitioner, application and purpose behind a request.
 
-    `patient` is the only one whose chart the token opens, None where it opens those of others too. `application` is
-    the application's identity on the ledger, `automated` says that no hand asks.
-    `name` is what the hospital calls the person. `purposes` are those that a request may state in place of `purpose`.
+    Attributes:
+        session: Signs as the practitioner, using the node's token, so that the ledger logs the person.
+        patient: The only patient whom the token covers, or None if it is not restricted.
+        application: The application's identity on the ledger.
+        automated: Whether software made the request without a user's action.
+        name: The practitioner's display name.
+        purposes: The purposes that a request may state instead of `purpose`.
     """
 
     session: Session
@@ -47,5 +50,5 @@ class Asker:
 
     @property
     def whose(self) -> tuple[bytes, str, bytes | None]:
-        """What an open chart belongs to: the same person, for the same purpose, through the same application."""
+        """The cache key for open charts: practitioner, purpose and application."""
         return (self.session.identity, self.purpose, self.application)

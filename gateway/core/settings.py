@@ -1,17 +1,17 @@
-"""What the endpoint is told before it starts. The node's configuration has it in its section `[gateway]`."""
+"""The FHIR endpoint's settings, from the `[gateway]` section of the node configuration."""
 
 from __future__ import annotations
 
 from typing import Final, Protocol
 
 FOLDER: Final = "gateway"
-"""In the node's `data`: the endpoint's own files."""
+"""The endpoint's folder inside the node's `data` folder."""
 DRAFTS_FOLDER: Final = "consents"
-"""In there: consents that wait for their patient, who is named first in each file's name."""
+"""The subfolder for consents that await a signature. Each file name starts with the patient's id."""
 
 
 class Settings(Protocol):
-    """The keys that the endpoint reads; `config.sections` has their bounds and their sentences."""
+    """The configuration keys that the endpoint reads. `config.sections` defines their limits and help texts."""
 
     @property
     def host(self) -> str:
@@ -19,20 +19,20 @@ class Settings(Protocol):
 
     @property
     def port(self) -> int:
-        """0 asks the system for a free one."""
+        """The port to listen on. 0 selects a free port."""
 
     @property
     def url(self) -> str:
-        """The endpoint's public address, with `/fhir`; empty: the one by which it is called."""
+        """The public base URL, including `/fhir`. If empty, it is derived from each request."""
 
     @property
     def origins(self) -> list[str]:
-        """Web origins whose pages may call it."""
+        """The web origins that CORS allows."""
 
     @property
     def hook_networks(self) -> list[str]:
-        """Networks inside to which subscriptions may send."""
+        """The private networks to which webhooks may be delivered."""
 
     @property
     def memory_bytes(self) -> int:
-        """What open charts may take together."""
+        """The memory limit for all cached charts."""

@@ -1,4 +1,4 @@
-"""Who subscribed, and whether they may still ask: what outlives the token that a subscription came with."""
+"""Subscription owners, and how they are authorised again after their original token expires."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consilium.gateway.core.requester import Asker
 
 
 class Subscriber(msgspec.Struct, frozen=True):
-    """A practitioner (16 bytes) through an application, which may have been opened for one patient alone."""
+    """A subscribing practitioner (16 bytes) and application, optionally restricted to one patient."""
 
     practitioner: bytes
     client: str = ""
@@ -20,28 +20,30 @@ class Subscriber(msgspec.Struct, frozen=True):
 
     @property
     def owner(self) -> tuple[bytes, str, bytes | None]:
-        """Whose a subscription is, for whatever purpose."""
+        """The key that identifies a subscription's owner, regardless of purpose."""
         return (self.practitioner, self.client, self.patient)
 
 
 class Subscribers(Protocol):
-    """Who stands behind subscriptions. `smart.standing` knows those who log in, `trying` the one with
-    whom an endpoint is tried."""
+    """Authorises subscribers. `smart.standing` implements it for SMART logins, and `dev_auth` for development."""
 
     def client_of(self, token: str) -> str:
-        """The application that a token is for."""
+        """Return the client id to which a token was issued."""
         ...
 
     def stands(self, who: Subscriber) -> bool:
-        """Whether nobody has let them go, as far as this endpoint knows by itself."""
+        """Return whether the subscriber is still authorised, using only the endpoint's local data."""
         ...
 
     async def again(self, who: Subscriber) -> Asker | None:
-        """The subscriber as somebody who asks at this moment; None where they may ask no more. Raises Refused where
-        that is not known."""
+        """Return a current requester for the subscriber, or None if their access has ended.
+
+        Raises:
+            Refused: If their status cannot be determined.
+        """
         ...
 
 
 def by_itself(asker: Asker, who: Subscriber) -> Asker:
-    """The same, for the purpose and the patient of the subscription. The ledger logs that no hand asked."""
+    """Return the requester with the subscription's purpose and patient, marked as automated for the access log."""
     return replace(asker, purpose=who.purpose or asker.purpose, patient=who.patient, automated=True)

@@ -1,7 +1,8 @@
-"""The answer to a message: MSH, MSA, and an ERR segment that names the place and the cause. No value of the message is
-repeated in it: answers end in logs.
+"""Build HL7 v2 acknowledgements: MSH, MSA, and an ERR segment with the location and cause of an error.
 
-Source: HL7 v2.5.1 chapter 2 (2.9, MSA, ERR); the tables 0008, 0357 and 0516 of HL7.
+Error texts never quote values from the message, because senders log acknowledgements.
+
+Source: HL7 v2.5.1 chapter 2 (2.9, MSA, ERR); HL7 tables 0008, 0357 and 0516.
 """
 
 from __future__ import annotations
@@ -44,33 +45,35 @@ _PLACES: Final = {
     "receiving.unknown_patient": (204, "PID-3"),
     "erasure.erased": (204, "PID-3"),
 }
-"""By our code: that of table 0357, and where the fault is."""
+"""Maps each error code to its HL7 table 0357 code and the field at fault."""
 _INTERNAL: Final = (207, "MSH")
 _CAUSES: Final = {
-    "bundle.bad_message": "The message is cut off or damaged, or its batch lacks messages.",
-    "bundle.not_utf8": "MSH-18 does not name the character set of the text, or none that is known.",
-    "bundle.dangling_reference": "The message does not say which document it takes back.",
-    "bundle.no_patient": "The message is about no patient.",
+    "bundle.bad_message": "The message is truncated or damaged, or its batch is incomplete.",
+    "bundle.not_utf8": "MSH-18 names an unknown character set, or one that does not match the text.",
+    "bundle.dangling_reference": "The message does not identify the document that it cancels.",
+    "bundle.no_patient": "The message has no PID segment.",
     "bundle.several_patients": "The message is about several patients.",
-    "bundle.person_differs": "The patient with this number has another name, birth date or sex here.",
+    "bundle.person_differs": "The patient with this identifier is on record with a different name, birth date or sex.",
 }
-"""Where the catalogue speaks of files."""
+"""Replacements for catalogue texts that refer to files instead of messages."""
 REJECTED: Final = frozenset({"mllp.other_kind", "mllp.other_version", "mllp.not_production"})
-"""The message is none for this receiver. All that is no fault of the message is rejected too, so that it is sent
-again."""
+"""Errors for unsupported messages, which get a reject code (AR).
+
+Receiver failures also get AR, so that the sender retries.
+"""
 _PLACE: Final = re.compile(r"([A-Z][A-Z0-9]{2})(?:-(\d{1,3}))?")
 _ENCODED_SINCE: Final = (2, 5)
-"""ERR has fields of its own for place and cause since then; before, one for both."""
+"""The version from which ERR has separate fields for location and cause. Earlier versions combine them."""
 
 
 def accepted(header: Header) -> bytes:
-    """It is on the disk. Empty where the sender wants no answer."""
+    """Return the ACK for a durably stored message, or empty bytes if the sender wants none."""
     mode = header.mode(is_taken=True)
     return _message(header, f"{mode}A") if mode else b""
 
 
 def refused(header: Header, refusal: Refused) -> bytes:
-    """It is not taken. Empty where the sender wants no answer."""
+    """Return the negative acknowledgement for an error, or empty bytes if the sender wants none."""
     mode = header.mode(is_taken=False)
     if not mode:
         return b""
@@ -80,7 +83,7 @@ def refused(header: Header, refusal: Refused) -> bytes:
 
 
 def batch(answers: list[bytes]) -> bytes:
-    """Answers to the messages of a batch, as a batch."""
+    """Wrap acknowledgements in an HL7 batch."""
     return b"".join((b"BHS|^~\\&\r", *answers, b"BTS|%d\r" % len(answers)))
 
 
@@ -119,7 +122,7 @@ def _error(header: Header, refusal: Refused) -> list[bytes]:
 
 
 def _escaped(header: Header, text: str) -> bytes:
-    """Plain ASCII, with the message's own separators written as HL7 escapes them."""
+    """Encode text as ASCII, replacing the message's separators with HL7 escape sequences."""
     names = (b"S", b"R", b"E", b"T")
     marks = {header.separator: b"F", **dict(zip(map(bytes, zip(header.separators)), names, strict=False))}
     escape = header.separators[2:3] or b"\\"

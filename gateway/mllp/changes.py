@@ -1,8 +1,8 @@
-"""What a message changes: the records that come of it, as `records import` makes them, and those that stand no more.
+"""Work out which records an HL7 v2 message creates, updates or retracts.
 
-A corrected result is the next version of the same record, by its name. What a sender takes back goes, and so does every
-earlier message that has it: a wrong allergy must not live on in an original. A message that takes something back as
-wrong is not kept whole either.
+Records are built as in `records import`. A corrected result keeps its reference and becomes a new version. A
+retraction also withdraws every earlier original message that contains the item, so that a wrong allergy does not
+survive there. The original of a message that marks an item as entered in error is not stored either.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ledger.errors import Refused
 
 DIFFERENCES_MAX: Final = 1
-"""So much may differ between messages with one record number, as in an import."""
+"""The number of demographic fields that may differ between messages with one medical record number, as in an import.
+"""
 _IN_ERROR: Final = "entered-in-error"
 _AGAIN: Final = "again"
 _OBSERVATION, _REPORT = "Observation/", "DiagnosticReport/"
@@ -49,14 +50,17 @@ _NO_BASE: Final = uuid.UUID(int=0)
 
 @dataclass(slots=True)
 class Changed:
-    """What one message changes. `patient` goes with `changes` where `is_told`: an ADT message has the last word on who
-    somebody is, and where the record number seems to be somebody else's, the road judges. `said` begins to stand, and
-    `over` ends."""
+    """The effects of one message.
+
+    `patient` is submitted with `changes` if `is_told` is set: for an ADT message, which is authoritative for
+    demographics, or if the demographics conflict and the ingestion pipeline must decide. `said` lists the records
+    that become active, and `over` lists those that are retracted.
+    """
 
     patient: Change
     is_told: bool
     traits: Traits | None
-    """What is known of the patient from now on, where that is more than before."""
+    """The patient's updated demographics, if the message adds to them."""
     changes: list[Change] = field(default_factory=list)
     said: list[Said] = field(default_factory=list)
     over: list[str] = field(default_factory=list)
@@ -64,14 +68,14 @@ class Changed:
 
 
 class Changes:
-    """For one institution. Blocks for the disk."""
+    """Converts one institution's messages to record changes. Methods block on disk I/O."""
 
     def __init__(self, names: Names, standing: Standing) -> None:
         self._names = names
         self._standing = standing
 
     def of(self, message: Message, now_ms: int) -> Changed:
-        """Raises Refused `bundle.*`, `mllp.nobodys`, `mllp.unusable`."""
+        """Return the effects of a message. Raises Refused `bundle.*`, `mllp.nobodys`, `mllp.unusable`."""
         found = read(message, "utf-8")
         persons = found.all("PID")
         if not persons or (len(persons) > 1 and found.event not in EVENTS):
@@ -97,13 +101,13 @@ class Changes:
         return changed
 
     def _is_described(self, name: str, patient: Mapping[str, Any]) -> bool:
-        """Whether name and birth date say who it is, where the number may be many's: 9999, unknown."""
+        """Return whether name and birth date identify a patient whose number is a placeholder, such as 9999."""
         known = self._standing.person(name)
         told = read_traits(patient, secrets.token_bytes(SALT_BYTES) if known is None else known.salt)
         return agree(told if known is None else known, told)
 
     def _described(self, name: str, patient: Mapping[str, Any]) -> tuple[Traits | None, bool]:
-        """What the message adds to what is known of a patient, and whether it can be the same person as before."""
+        """Return the merged demographics (None if unchanged), and whether they match the known patient."""
         known = self._standing.person(name)
         told = read_traits(patient, secrets.token_bytes(SALT_BYTES) if known is None else known.salt)
         if known is None:
@@ -113,7 +117,7 @@ class Changes:
 
 
 class _Message:
-    """One message about one patient, taken apart."""
+    """Converts one message about one patient."""
 
     def __init__(self, found: Read, patient: str, names: Names, standing: Standing, now_ms: int) -> None:
         self._found = found
@@ -124,7 +128,7 @@ class _Message:
         self._about: dict[str, About] = {}
 
     def read(self, message: Message, changed: Changed) -> None:
-        """Fill in what it changes."""
+        """Add the message's new and retracted records to `changed`."""
         maker = Maker(self._found, self._patient, _NO_BASE, "", self._name)
         made = {str(one.full_url): one for one in sound(maker.made(lambda segments: True), [])}
         wrong = {name for name, one in made.items() if one.value.get("status") == _IN_ERROR}
@@ -163,7 +167,7 @@ class _Message:
             changed.changes.append(Change(name, None, is_wrong))
 
     def _name(self, value: Json, about: About) -> tuple[Json, str]:
-        """By what it is about; by its turn too, where that comes twice in a message or was taken back before."""
+        """Derive a resource's reference from its subject, with a suffix if it repeats or was retracted before."""
         kind = str(value["resourceType"])
         said = [self._patient, self._found.sender, *about.topic, "", *about.name]
         while (name := self._names.name(kind, *said)) in self._about or self._standing.is_spent(name):
@@ -175,7 +179,7 @@ class _Message:
         return self._names.topic(self._patient, self._found.sender, *words)
 
     def _outdated(self, known: Set[str], stands: Set[str], wrong: Set[str], is_list: bool) -> set[str]:
-        """What stood under a topic, and does not with this message."""
+        """Return the active records of a topic that this message supersedes."""
         if not is_list:
             return {*known} & wrong
         return {one for one in known if one not in stands and not one.startswith(ORIGINAL)}
@@ -183,8 +187,10 @@ class _Message:
     def _whole(
         self, name: str, one: Resource, before: Mapping[Words, Set[str]], gone: Mapping[str, bool]
     ) -> bytes | None:
-        """A record as it stands. Laboratories send the results of an order as they are done, and its report names all
-        of them; None for a report of which none stands."""
+        """Return a record's bytes. A report lists all active results of its order, or is None if there are none.
+
+        Laboratories send each result when it is ready, so earlier results are merged in.
+        """
         if not name.startswith(_REPORT):
             return one.raw
         known = before[self._about[name].topic]
@@ -197,7 +203,10 @@ class _Message:
         return json.dumps(value).encode() if results else None
 
     def _original(self, message: Message, stands: Set[str], topics: Set[Words]) -> Change:
-        """The message itself. One that says the same things anew takes the place of the one before."""
+        """Return the record that stores the original message.
+
+        It replaces an earlier original about the same records.
+        """
         about = sorted(stands) or sorted("\n".join(words) for words in topics)
         while self._standing.is_spent(name := self._names.original(self._patient, self._found.kind, *about)):
             about.append(_AGAIN)

@@ -1,7 +1,7 @@
-"""Where messages begin and end in what a connection brings: `<VT> message <FS> <CR>`.
+"""Split a TCP stream into MLLP frames: `<VT> message <FS> <CR>`.
 
-Packets know nothing of messages: several come in one, and one in many. Systems leave out the last CR, or write LF, and
-text processors leave a VT in texts. What stands between frames is skipped, up to a limit.
+Frames are independent of packet boundaries. The parser tolerates a missing final CR, an LF in its place, and a VT
+that a word processor left in a text. Bytes between frames are skipped, up to a limit.
 
 Source: MLLP release 1 (HL7 v2 transport specification).
 """
@@ -17,7 +17,7 @@ from consilium.ingest.readers.hl7v2.framing import MESSAGE_BYTES_MAX
 from consilium.ledger.errors import Refused
 
 NOISE_BYTES_MAX: Final = 64 * 1024
-"""So much may stand before a frame."""
+"""The maximum number of stray bytes before a frame."""
 START: Final = b"\x0b"
 END: Final = b"\x1c"
 _LINE_ENDS: Final = b"\r\n"
@@ -26,45 +26,49 @@ _LIMIT_BYTES: Final = 4
 
 
 def framed(message: bytes) -> bytes:
-    """A message in its frame; nothing where it is empty."""
+    """Wrap a message in an MLLP frame. An empty message gives empty bytes."""
     return b"".join((START, message, END, b"\r")) if message else b""
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """What stood in a frame. `is_cut`: the next one began before it ended."""
+    """The content of an MLLP frame. `is_cut` means that the next frame started before this one ended."""
 
     content: bytes = field(repr=False)
     is_cut: bool = False
 
 
 class Frames:
-    """Takes bytes in as they come, and gives the frames that are whole."""
+    """An incremental parser that turns received bytes into complete frames."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._searched = 0
         self._noise = 0
         self.is_inside = False
-        """A frame has begun, and not ended yet."""
+        """Whether a frame has started and not yet ended."""
 
     @property
     def begun(self) -> bytes:
-        """What is there of the frame that has begun."""
+        """The bytes received so far of the current frame."""
         return bytes(self._buffer) if self.is_inside else b""
 
     @property
     def is_waiting(self) -> bool:
-        """Whether the sender owes the rest of something."""
+        """Whether an incomplete frame or stray bytes have been received."""
         return self.is_inside or self._noise > 0
 
     @property
     def size(self) -> int:
-        """So many bytes are kept."""
+        """The number of buffered bytes."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> Iterator[Frame]:
-        """Take in what came. Raises Refused `mllp.too_large`, `mllp.not_framed`: nothing more can be read then."""
+        """Add received bytes and yield the completed frames.
+
+        Raises:
+            Refused: `mllp.too_large` or `mllp.not_framed`. The stream is then unusable.
+        """
         self._buffer += data
         while (found := self._next()) is not None:
             yield found
@@ -76,7 +80,9 @@ class Frames:
         if limit is None:
             self._searched = max(len(self._buffer) - _LIMIT_BYTES, 0)
             if len(self._buffer) > MESSAGE_BYTES_MAX:
-                raise Refused("mllp.too_large", f"more than {MESSAGE_BYTES_MAX} bytes without an end")
+                raise Refused(
+                    "mllp.too_large", f"more than {MESSAGE_BYTES_MAX} bytes without an end character"
+                )
             return None
         is_cut = limit[0] == START
         content = bytes(self._buffer[: limit.start()])
@@ -89,7 +95,7 @@ class Frames:
         before = self._buffer if start < 0 else self._buffer[:start]
         self._noise += len(before.translate(None, _LINE_ENDS))
         if self._noise > NOISE_BYTES_MAX:
-            raise Refused("mllp.not_framed", f"{NOISE_BYTES_MAX} bytes without the beginning of a frame (VT)")
+            raise Refused("mllp.not_framed", f"{NOISE_BYTES_MAX} bytes without a start character (VT)")
         if start < 0:
             self._buffer.clear()
             return False

@@ -1,8 +1,7 @@
-"""From a frame to its answer: what is in it goes on the road, and is *accepted* once the road has it on disk.
+"""Process MLLP frames, and acknowledge each message once the ingestion queue has stored it on disk.
 
-A sender that heard no answer sends the message again, with the number that it had (MSH-10). Then it is the same
-delivery, and has the same answer. Some senders begin to count anew each day: another message under an old number is
-another one.
+Processing is idempotent: a resent message with the same control ID (MSH-10) and content gets the same
+acknowledgement. Some senders reset their IDs daily, so different content under an old ID counts as a new message.
 """
 
 from __future__ import annotations
@@ -32,9 +31,9 @@ from consilium.runtime.logging.throttle import LogThrottle
 
 BATCH_MESSAGES_MAX: Final = 10_000
 REFUSALS_SAID: Final = 20
-"""Of one sender for one cause, before the log has them ever less often."""
+"""The number of errors logged per sender and code before throttling starts."""
 SOURCE: Final = "hl7v2"
-"""One for all senders: the systems of a hospital speak of the same patients."""
+"""All senders share one source name, because a hospital's systems refer to the same patients."""
 _LOCKS: Final = 64
 _KEY: Final = Tag("consilium/messages-delivery/1")
 _UNKNOWN: Final = "receiving.unknown_patient"
@@ -43,8 +42,10 @@ _log: Final = structlog.get_logger("gateway")
 
 
 class Taking:
-    """See the module. `tell` learns what messages claim of two patients: no message changes that by itself.
-    It may block."""
+    """Passes HL7 v2 messages to the ingestion queue and builds their acknowledgements.
+
+    `tell` receives patient merge and link assertions, which are never applied automatically. It may block.
+    """
 
     def __init__(
         self,
@@ -61,10 +62,10 @@ class Taking:
         self._tell = tell
         self._throttle = LogThrottle(at_once=REFUSALS_SAID)
         self._locks = [asyncio.Lock() for _ in range(_LOCKS)]
-        """What was said before of a patient is compared with what is said: by one message at a time."""
+        """These locks serialise the messages of each patient, because each is compared with the earlier ones."""
 
     async def answer(self, frame: Frame) -> bytes:
-        """Take what is in a frame. Returns the answers, in frames; empty where the sender wants none."""
+        """Process a frame. Return the framed acknowledgements, or empty bytes if the sender wants none."""
         if frame.is_cut:
             refusal = Refused("mllp.unfinished")
             return framed(acknowledgements.refused(header_of(frame.content) or Header(), refusal))
@@ -104,11 +105,11 @@ class Taking:
             _log.warning("mllp.refused", code=code, sender=sender, kind=kind, number=number, unsaid=unsaid)
 
     async def _take(self, message: Message, key: bytes) -> None:
-        """Raises Refused."""
+        """Queue a message's changes, unless they are already queued. Raises Refused."""
         if await self._road.standing(key) is not None:
             await asyncio.to_thread(
                 self._standing.finish, key
-            )  # whoever took it in may have been killed then
+            )  # The earlier attempt may have crashed before this step.
             return
         persons = [one.split(message.segments[0][3:4])[3:4] for one in message.segments if one[:3] == b"PID"]
         async with self._locks[hash(str(persons)) % _LOCKS]:
@@ -140,7 +141,7 @@ class Taking:
 
 
 def _messages(content: bytes) -> list[Message] | Refused:
-    """The messages of a frame; why there are none."""
+    """Return the messages in a frame, or the error that prevented parsing."""
     found = []
     try:
         for message in messages(io.BytesIO(content)):
@@ -153,6 +154,6 @@ def _messages(content: bytes) -> list[Message] | Refused:
 
 
 def _key(message: Message, header: Header) -> bytes:
-    """Of a delivery. MSH-7 does not belong to it: some senders write it anew when they send a message again."""
+    """Return a message's idempotency key. It excludes MSH-7, which some senders update when they resend."""
     said = [header.raw(number).hex() for number in (3, 4, 9, 10)]
     return _KEY.digest(json.dumps([said, [one.hex() for one in message.segments[1:]]]).encode())

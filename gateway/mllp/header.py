@@ -1,4 +1,4 @@
-"""What a message says of itself in MSH, read before anything else of it: an answer needs no more.
+"""Parse the MSH segment alone, which is enough to acknowledge a message.
 
 Source: HL7 v2.5.1 chapter 2 (MSH; 2.9.2, acceptance and application acknowledgments).
 """
@@ -13,7 +13,7 @@ from consilium.ledger.errors import Refused
 
 HEADER_BYTES_MAX: Final = 4_096
 FIELD_BYTES_MAX: Final = 250
-"""Of what an answer repeats."""
+"""The maximum length of a field that an acknowledgement echoes."""
 _HEADER: Final = re.compile(rb"(?:\A[\s\xef\xbb\xbf]*|[\r\n])MSH([^\w\s])([^\r\n]{0,%d})" % HEADER_BYTES_MAX)
 _UNSAFE: Final = bytes([*range(32), 127])
 _SEPARATORS: Final = b"^~\\&"
@@ -25,24 +25,28 @@ _ACCEPTED_ALWAYS, _ACCEPTED_OK, _ACCEPTED_NOT = "AL", "SU", "ER"
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The fields of MSH as they came, and its separators. One that is not there is empty."""
+    """The separators and raw fields of an MSH segment. Missing fields are empty."""
 
     separator: bytes = b"|"
     separators: bytes = _SEPARATORS
     fields: tuple[bytes, ...] = field(default=(), repr=False)
 
     def raw(self, number: int) -> bytes:
-        """A field, by HL7's number, without what would break an answer."""
+        """Return a field by its HL7 number, truncated and without control characters."""
         found = self.fields[number - 3] if 3 <= number < len(self.fields) + 3 else b""
         return found.translate(None, _UNSAFE)[:FIELD_BYTES_MAX]
 
     def text(self, number: int, component: int = 1) -> str:
-        """A component of a field."""
+        """Return a component of a field as text."""
         parts = self.raw(number).split(self.separators[:1] or b"^")
         return parts[component - 1].decode("ascii", "replace").strip() if component <= len(parts) else ""
 
     def require_taken(self) -> None:
-        """Raises Refused `mllp.other_kind`, `mllp.other_version`, `mllp.not_production`, `mllp.unnumbered`."""
+        """Check that the listener supports this message.
+
+        Raises:
+            Refused: `mllp.other_kind`, `mllp.other_version`, `mllp.not_production` or `mllp.unnumbered`.
+        """
         if self.text(9).upper() not in _KINDS:
             raise Refused("mllp.other_kind")
         version, processing = self.text(12), self.text(11).upper()
@@ -55,12 +59,14 @@ class Header:
 
     @property
     def is_answer(self) -> bool:
-        """An answer is never answered: two systems would go on for ever."""
+        """Whether this is an acknowledgement. Acknowledging one would cause an endless exchange."""
         return self.text(9).upper() in ("ACK", "MCF")
 
     def mode(self, *, is_taken: bool) -> str:
-        """With which letter an answer's code begins: `A`, or `C` where the sender asks for the enhanced mode; empty
-        where it wants none. There is one answer to a message."""
+        """Return the first letter of the acknowledgement code: `A`, `C` in enhanced mode, or empty if none is wanted.
+
+        Each message gets at most one acknowledgement.
+        """
         accept, application = self.text(15).upper(), self.text(16).upper()
         if not accept and not application:
             return "A"
@@ -69,7 +75,7 @@ class Header:
 
 
 def header_of(content: bytes) -> Header | None:
-    """The header of a message, or of the first in a batch; None without one."""
+    """Return the header of a message or of a batch's first message, or None if there is none."""
     found = _HEADER.search(content)
     if found is None:
         return None

@@ -1,7 +1,7 @@
-"""The port for HL7 v2 messages: connections that stay open for days, each with its messages one after the other.
+"""The TCP listener for HL7 v2 messages over long-lived MLLP connections.
 
-A message is answered before the next one of its connection is looked at, so their order stays. Where there is no place
-for a newcomer, whoever has been silent for longest goes: a firewall that forgets connections leaves dead ones behind.
+Each message is acknowledged before the connection's next one is processed, which preserves order. At the connection
+limit, the longest idle connection is closed, because firewalls often leave dead connections behind.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ from consilium.runtime.net.listener import Door
 
 CONNECTIONS_MAX: Final = 128
 FRAME_TIMEOUT_S: Final = 120.0
-"""A message that has begun must have come whole by then."""
+"""The time allowed for receiving a complete message after its first byte."""
 HANDSHAKE_TIMEOUT_S: Final = 10.0
 ANSWER_TIMEOUT_S: Final = 30.0
-"""So long a sender may take to read an answer."""
+"""The time allowed for the sender to read an acknowledgement."""
 CHUNK_BYTES: Final = 64 * 1024
 LARGE_BYTES: Final = 1024 * 1024
 LARGE_AT_ONCE_MAX: Final = 4
-"""Messages beyond LARGE_BYTES are read by turns: memory holds a few of them."""
+"""How many messages larger than LARGE_BYTES may be buffered concurrently."""
 LINGER_S: Final = 5.0
-"""So long what is left of a message that is too large is read and thrown away, so that its sender reads the answer."""
+"""How long the rest of an oversized message is read and discarded, so that the sender receives the error."""
 KEEPALIVE: Final = ((sockets.SOL_SOCKET, sockets.SO_KEEPALIVE, 1),)
 
 _log: Final = structlog.get_logger("gateway")
@@ -54,8 +54,10 @@ class _Connection:
 
 
 class Listener:
-    """Listens until it is closed. `tls` gives the certificate that is shown by now. Raises OSError where the port is
-    taken."""
+    """Accepts MLLP connections until closed.
+
+    `tls` returns the current TLS context. Raises OSError if the port is in use.
+    """
 
     def __init__(
         self,
@@ -76,7 +78,7 @@ class Listener:
         self._accepting = asyncio.create_task(self._door.run(self._let_in), name="mllp.accept")
 
     async def close(self) -> None:
-        """Let nobody in any more, and end all connections. What was not answered is sent again."""
+        """Stop listening and close all connections. Senders will resend unacknowledged messages."""
         tasks = [self._accepting, *self._open]
         for task in tasks:
             task.cancel()
@@ -137,7 +139,7 @@ class Listener:
 
 
 class _Conversation:
-    """What is said over one connection."""
+    """Reads frames from one connection and writes their acknowledgements."""
 
     def __init__(
         self,
@@ -155,8 +157,12 @@ class _Conversation:
         self._frames = Frames()
 
     async def run(self) -> None:
-        """Until the sender ends it. Raises Refused `mllp.*` where it cannot go on, and TimeoutError where nobody reads
-        the answers."""
+        """Serve the connection until the sender closes it.
+
+        Raises:
+            Refused: `mllp.*` after an unrecoverable protocol error.
+            TimeoutError: If the sender does not read the acknowledgements.
+        """
         while True:
             if self._frames.is_waiting:
                 async with contextlib.AsyncExitStack() as turn:
@@ -167,7 +173,7 @@ class _Conversation:
                 return
 
     async def _rest(self, turn: contextlib.AsyncExitStack) -> None:
-        """What is missing of a message that has begun."""
+        """Read the remainder of a partly received message."""
         has_turn = False
         until_s = monotonic_s() + FRAME_TIMEOUT_S
         while True:
@@ -186,7 +192,7 @@ class _Conversation:
                 return
 
     async def _hear(self, chunk: bytes) -> int:
-        """Answer the messages that are whole. Returns how many there were."""
+        """Process and acknowledge the messages that a chunk completes, and return their number."""
         self._one.is_busy = True
         count = 0
         try:
@@ -201,7 +207,7 @@ class _Conversation:
         return count
 
     async def _refused(self, refusal: Refused) -> Refused:
-        """Tell the sender why this is the end, where it said so much of its message that it can be answered."""
+        """Send a final negative acknowledgement, if the message's header has arrived, and return the error."""
         header = header_of(self._frames.begun)
         if header is not None:
             await self._say(framed(acknowledgements.refused(header, refusal)))

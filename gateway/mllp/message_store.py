@@ -1,8 +1,8 @@
-"""What senders have said so far, by what it is about: an order's results, a patient's allergies, a document.
+"""A database of the active records from HL7 v2 messages, grouped by topic (an order, an allergy list, a document).
 
-A message that corrects or takes back names an order or a document, and lists that are repeated just leave out what
-stands no more. So it is kept which records came of what. The file has marks and names that say nothing to who has no
-wallet of the institution: neither numbers of patients nor anything of their health.
+Corrections and cancellations name only the topic, and repeated lists simply omit retracted items, so the listener
+must remember each topic's records. The file holds keyed hashes, which reveal neither patient identifiers nor health
+data without the institution's wallet.
 """
 
 from __future__ import annotations
@@ -36,15 +36,17 @@ CREATE TABLE IF NOT EXISTS person (reference TEXT PRIMARY KEY, traits BLOB NOT N
 
 
 class Said(NamedTuple):
-    """That a record (`Observation/v2-…`) is part of a topic."""
+    """Links a record (`Observation/v2-…`) to its topic."""
 
     topic: bytes
     reference: str
 
 
 class Standing:
-    """See the module. Methods block for the disk, and may be called from any thread. They raise Refused
-    `mllp.unusable`."""
+    """The SQLite database of active records by topic.
+
+    Methods are thread-safe, block, and raise Refused `mllp.unusable`.
+    """
 
     def __init__(self, path: Path) -> None:
         self._lock = threading.Lock()
@@ -58,26 +60,28 @@ class Standing:
             self._table.executescript(_TABLES)
 
     def close(self) -> None:
-        """Give the file back."""
+        """Close the database."""
         with self._lock:
             self._table.close()
 
     def of(self, topic: bytes) -> set[str]:
-        """What stands under a topic."""
+        """Return the references of a topic's active records."""
         with self._told():
             found = self._table.execute("SELECT reference FROM standing WHERE topic = ?", (topic,))
             return {str(reference) for (reference,) in found}
 
     def person(self, reference: str) -> Traits | None:
-        """How a patient was described; None where nobody did."""
+        """Return a patient's stored demographics, or None if there are none."""
         with self._told():
             found = self._table.execute("SELECT traits FROM person WHERE reference = ?", (reference,))
             row = found.fetchone()
         return None if row is None else demographics.decode(row[0])
 
     def begin(self, delivery: bytes, said: Iterable[Said], over: Iterable[str]) -> list[Said]:
-        """What is `said` is about to be recorded, and what is `over` to end. Returns what was not there. Durable on
-        return."""
+        """Durably note a batch's new records (`said`) and pending retractions (`over`).
+
+        Return the rows that were added.
+        """
         with self._write() as table:
             rows = [(delivery, one) for one in over]
             table.executemany("INSERT OR IGNORE INTO ending VALUES (?, ?)", rows)
@@ -88,13 +92,13 @@ class Standing:
             ]
 
     def undo(self, delivery: bytes, begun: Iterable[Said]) -> None:
-        """The delivery was refused."""
+        """Roll back `begin` after the queue rejected the batch."""
         with self._write() as table:
             table.execute("DELETE FROM ending WHERE delivery = ?", (delivery,))
             table.executemany("DELETE FROM standing WHERE topic = ? AND reference = ?", list(begun))
 
     def finish(self, delivery: bytes) -> None:
-        """The road has it: what was to end stands no more, and its names are spent. Doing it again changes nothing."""
+        """Apply a batch's pending retractions after the queue accepted it, and retire their references. Idempotent."""
         over = "SELECT reference FROM ending WHERE delivery = ?"
         with self._write() as table:
             table.execute(f"DELETE FROM standing WHERE reference IN ({over})", (delivery,))
@@ -102,20 +106,20 @@ class Standing:
             table.execute("DELETE FROM ending WHERE delivery = ?", (delivery,))
 
     def is_spent(self, reference: str) -> bool:
-        """Whether what had this name was taken back. What is said anew is another record: the old one may be erased."""
+        """Return whether a reference was retracted. It is never reused, because its record may have been erased."""
         with self._told():
             found = self._table.execute("SELECT 1 FROM spent WHERE reference = ?", (reference,))
             return found.fetchone() is not None
 
     def describe(self, reference: str, known: Traits) -> None:
-        """The patient is taken in under this description."""
+        """Store a patient's demographics."""
         with self._write() as table:
             table.execute(
                 "INSERT OR REPLACE INTO person VALUES (?, ?)", (reference, demographics.encode(known))
             )
 
     def forget(self, is_theirs: Callable[[str], bool]) -> None:
-        """Destroy what is known of a patient, and of the records whose names are theirs. Durable on return."""
+        """Durably erase the demographics and records whose references match `is_theirs`."""
         known = "SELECT reference FROM person UNION SELECT reference FROM standing"
         with self._told():
             references = [one for (one,) in self._table.execute(known)]
@@ -123,7 +127,7 @@ class Standing:
         with self._write() as table:
             table.executemany("DELETE FROM person WHERE reference = ?", rows)
             table.executemany("DELETE FROM standing WHERE reference = ?", rows)
-        with self._told():  # the log beside the file keeps what was deleted for a while
+        with self._told():  # The write-ahead log still holds the deleted rows.
             self._table.execute("PRAGMA wal_checkpoint(TRUNCATE)")
 
     @contextmanager

@@ -1,8 +1,8 @@
-"""Names for records that come of messages: the same whenever the same thing is told again.
+"""Derive stable FHIR ids for the records of HL7 v2 messages.
 
-HL7 v2 has numbers where FHIR has ids. A name is made of them under a secret of the institution's wallet, so that it
-says nothing of whose it is or what; and `meta.lastUpdated` is when it came, by which a state that returns is known as
-the newest.
+An id is a keyed hash of the HL7 identifiers under a secret from the institution's wallet, so it reveals nothing
+about the patient or content. `meta.lastUpdated` is the time of receipt, so a return to an earlier value still
+counts as the newest version.
 """
 
 from __future__ import annotations
@@ -17,28 +17,28 @@ from consilium.ledger.crypto import Tag
 
 ID_BYTES: Final = 16
 ORIGINAL: Final = "DocumentReference/v2-message-"
-"""So the names of whole messages begin."""
+"""The prefix of references to stored original messages."""
 _SECRET: Final = Tag("consilium/messages/1")
 _NAME: Final = Tag("consilium/messages-name/1")
 _TOPIC: Final = Tag("consilium/messages-topic/1")
 
 
 class Names:
-    """For one institution; `root` is its wallet's."""
+    """Derives record references and topic keys from `root`, the root secret of the institution's wallet."""
 
     def __init__(self, root: bytes) -> None:
         self._secret = _SECRET.digest(root)
 
     def name(self, kind: str, *words: str) -> str:
-        """A reference such as `Observation/v2-…`."""
+        """Return a reference such as `Observation/v2-…`."""
         return f"{kind}/v2-{self._id((kind, *words))}"
 
     def original(self, *words: str) -> str:
-        """The name of a whole message."""
+        """Return the reference of a stored original message."""
         return f"{ORIGINAL}{self._id(words)}"
 
     def topic(self, *words: str) -> bytes:
-        """The mark of a topic."""
+        """Return the keyed hash of a topic."""
         return _TOPIC.digest(self._secret, _joined(words))
 
     def _id(self, words: Iterable[str]) -> str:
@@ -46,7 +46,7 @@ class Names:
 
 
 def named(value: Json, name: str, now_ms: int) -> Json:
-    """A resource under its name."""
+    """Return the resource with the id from the reference `name`, and with `meta.lastUpdated` set."""
     when = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
     meta = {**value.get("meta", {}), "lastUpdated": when}
     return {**value, "id": name.rpartition("/")[2], "meta": meta}

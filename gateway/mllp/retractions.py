@@ -1,4 +1,4 @@
-"""What a message takes back without saying it of a single result: a visit, a document, parts of a list.
+"""Detect HL7 v2 messages that retract a visit, a document or list entries.
 
 Sources: HL7 v2.5.1 chapters 3 (A23), 6 (DG1-21), 9 (T09 to T11, TXA-13, TXA-19).
 """
@@ -20,8 +20,11 @@ _LISTS: Final = ("AL1", "DG1")
 
 
 def ended(found: Read) -> dict[Words, bool]:
-    """Topics of which nothing stands any more, and whether that is because it was wrong. Raises Refused
-    `bundle.dangling_reference`."""
+    """Return the topics that this message retracts, each with a flag for entered-in-error.
+
+    Raises:
+        Refused: `bundle.dangling_reference` if a cancellation does not identify its document.
+    """
     if found.kind == "ADT" and found.event == _VISIT_DELETED:
         stay = _stay(found)
         return dict.fromkeys((stay, ("diagnoses", *stay), ("measured", *stay)), True)
@@ -29,7 +32,13 @@ def ended(found: Read) -> dict[Words, bool]:
     for txa in found.all("TXA")[:1] if found.kind == "MDM" else []:
         said = txa.text(19).upper()
         if found.event == _DOCUMENT_CANCELLED and not txa.text(12):
-            raise refuse([Problem("bundle.dangling_reference", "TXA-12", "it does not say which document")])
+            raise refuse(
+                [
+                    Problem(
+                        "bundle.dangling_reference", "TXA-12", "the cancellation does not identify a document"
+                    )
+                ]
+            )
         if found.event == _DOCUMENT_CANCELLED or said in (_CANCELLED, _OBSOLETE):
             topics[identity.document(txa.text(12), found.segments[0])] = said != _OBSOLETE
         if found.event in _REPLACING and txa.text(13):
@@ -38,7 +47,7 @@ def ended(found: Read) -> dict[Words, bool]:
 
 
 def lists(found: Read) -> dict[Words, About]:
-    """Lists that the message has, though nothing may be in them: `AL1|1||""`."""
+    """Return the allergy and diagnosis lists in an ADT message, including empty ones such as `AL1|1||""`."""
     if found.kind != "ADT":
         return {}
     stay = _stay(found)
@@ -47,7 +56,7 @@ def lists(found: Read) -> dict[Words, About]:
 
 
 def deleted(found: Read) -> set[About]:
-    """Diagnoses that the message says to delete."""
+    """Return the diagnoses that the message marks for deletion."""
     stay = _stay(found)
     return {identity.in_a_list(one, stay) for one in found.all("DG1") if one.text(21).upper() == "D"}
 

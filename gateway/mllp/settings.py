@@ -1,4 +1,4 @@
-"""What the listener is told before it starts, as `[gateway]` of the node's configuration has it."""
+"""The MLLP listener's settings, from the `[gateway]` section of the node configuration."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 class Settings(Protocol):
-    """The keys; `config.sections` has their bounds and their sentences."""
+    """The configuration keys that the listener reads. `config.sections` defines their limits and help texts."""
 
     @property
     def mllp_host(self) -> str:
@@ -20,15 +20,15 @@ class Settings(Protocol):
 
     @property
     def mllp_port(self) -> int:
-        """0: HL7 v2 messages are not taken."""
+        """The port to listen on. 0 disables the listener."""
 
     @property
     def mllp_senders(self) -> list[str]:
-        """Addresses and networks that may send; empty: all that reach the port."""
+        """The addresses and networks that may send messages. If empty, all are allowed."""
 
 
 def networks(senders: Sequence[str]) -> list[Network]:
-    """The networks that may send. Raises Refused `config.invalid_value`."""
+    """Parse the list of allowed senders. Raises Refused `config.invalid_value`."""
     try:
         return [ipaddress.ip_network(one) for one in senders]
     except ValueError as error:
@@ -37,7 +37,7 @@ def networks(senders: Sequence[str]) -> list[Network]:
 
 
 def may_send(host: str, allowed: Sequence[Network]) -> bool:
-    """Whether this address is one of them, or there is no list."""
+    """Return whether an address is in an allowed network. An empty list allows every address."""
     if not allowed:
         return True
     address = ipaddress.ip_address(host.partition("%")[0])

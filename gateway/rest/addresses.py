@@ -1,4 +1,4 @@
-"""Addresses of the endpoint: what they look like, and what a request was sent to.
+"""URL patterns and base URLs of the FHIR endpoint.
 
 Source: FHIR R4 http.html#general.
 """
@@ -17,24 +17,27 @@ ID: Final = r"{id:[A-Za-z0-9.\-]{1,64}}"
 TYPE: Final = r"{type:[A-Z][A-Za-z]{1,63}}"
 
 BASE: Final = web.AppKey("base", str)
-"""The endpoint's public address; empty: the one by which it was called."""
+"""The public base URL. If empty, it is derived from each request."""
 
 _PATIENT: Final = re.compile(r"[0-9a-f]{32}")
 
 
 def base_of(request: web.Request) -> str:
-    """The endpoint's address as its client knows it, without a slash at the end: `https://…/fhir`."""
+    """Return the base URL as the client sees it, without a trailing slash: `https://…/fhir`."""
     return request.app[BASE] or f"{request.scheme}://{request.host}{ROOT}"
 
 
 def self_of(request: web.Request) -> str:
-    """What the request was sent to, with its query: the `self` link of an answer."""
+    """Return the request's full URL, for the `self` link of a response."""
     return f"{base_of(request)}{request.path_qs.removeprefix(ROOT)}"
 
 
 def patient_of(text: str) -> bytes:
-    """The ledger's id of a patient from that of a resource. Raises Refused `gateway.denied`: to an asker, a patient who
-    does not exist is one who may not be read."""
+    """Convert a Patient resource id to a ledger id.
+
+    Raises:
+        Refused: `gateway.denied` if it is malformed. A missing patient must look the same as a denied one.
+    """
     if not _PATIENT.fullmatch(text):
         raise Refused("gateway.denied")
     return bytes.fromhex(text)

@@ -1,7 +1,6 @@
-"""The endpoint's HTTP application: every part's routes, behind what holds for all of them.
+"""The endpoint's aiohttp application, with middleware for timeouts, CORS and errors.
 
-A refusal becomes an OperationOutcome, whoever raises it. Pages of other origins, such as an app in a browser, may call
-the endpoint if they are on the list.
+Every `Refused` error becomes an OperationOutcome. Browser applications may call the endpoint from listed origins.
 
 Source: FHIR R4 http.html; fetch.spec.whatwg.org (CORS).
 """
@@ -24,17 +23,17 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.net.abort import cut
 
 ANSWERED_S: Final = 60.0
-"""From a request's headers to its answer, the body and the network's decisions between them."""
+"""The timeout for handling a request, including reading its body and waiting for access decisions."""
 WRITTEN_S: Final = 60.0
 RETRY_AFTER_S: Final = 5
 PREFLIGHT_AGE_S: Final = 600
 EXPOSED: Final = "ETag, Last-Modified, Location, Content-Location, Retry-After, WWW-Authenticate"
 
 MOVING: Final = frozenset({"_count", "_format", "_lastUpdated", "_since"})
-"""Parameters by which the same question differs from time to time."""
+"""Parameters that vary between repeats of the same polling request."""
 
 SLASH: Final = "{slash:/?}"
-"""At the end of every address: clients that put `[type]/` and a query together leave one there."""
+"""An optional trailing slash for every route. Some clients send `[type]/?query`."""
 _A_PATIENT: Final = re.compile(r"/fhir/Patient/[0-9a-f]{32}")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 _ORIGINS: Final = web.AppKey("origins", Container[str])
@@ -43,10 +42,10 @@ _log = structlog.get_logger("gateway")
 
 @runtime_checkable
 class Long(Protocol):
-    """An answer that takes longer than others to write."""
+    """A response that needs a longer write timeout."""
 
     def written_s(self, at_least_s: float) -> float:
-        """How long that may take."""
+        """Return the write timeout in seconds."""
         ...
 
 
@@ -57,8 +56,14 @@ def application(
     origins: Container[str] = (),
     heard: Callable[[object], object] = lambda protocol: None,
 ) -> web.Application:
-    """`base` is the endpoint's public address, with `/fhir` and without a slash at the end; empty: that by which it is
-    called. `origins` are those of pages that may call it. `heard` is told of each connection that sends a request."""
+    """Build the HTTP application.
+
+    Args:
+        routes: The routes of all components.
+        base: The public base URL, with `/fhir` and no trailing slash. If empty, it is derived from each request.
+        origins: The web origins that CORS allows.
+        heard: Called with the connection of each request.
+    """
 
     @web.middleware
     async def bounded(request: web.Request, handler: _Handler) -> web.StreamResponse:
@@ -73,14 +78,13 @@ def application(
 
 
 async def _written(request: web.Request, handler: _Handler) -> web.StreamResponse:
-    """Answer, and write that out, each within its time: a client that neither sends nor reads holds nothing for
-    long."""
+    """Handle a request and write its response, each with a timeout, so that a stalled client cannot hold resources."""
     try:
         async with asyncio.timeout(ANSWERED_S):
             response = await handler(request)
     except TimeoutError:
         response = _plain(
-            503, outcome_of("error", "timeout", f"There was no answer within {ANSWERED_S:g} s.")
+            503, outcome_of("error", "timeout", f"The request timed out after {ANSWERED_S:g} s.")
         )
         response.headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
         response.force_close()
@@ -91,13 +95,13 @@ async def _written(request: web.Request, handler: _Handler) -> web.StreamRespons
             await response.write_eof()
     except TimeoutError:
         cut(request.transport)
-    except ConnectionError:  # the client is gone: nobody waits for the answer
+    except ConnectionError:  # The client has disconnected.
         pass
     return response
 
 
 def question_of(request: web.Request) -> str:
-    """What tells a machine that asks the same again and again from a person (`polling`)."""
+    """Return a key that identifies repeats of a request, which `polling` uses to detect automated requests."""
     path = request.path.rstrip("/")
     if request.method != hdrs.METH_GET or _A_PATIENT.fullmatch(path):
         return ""
@@ -107,7 +111,7 @@ def question_of(request: web.Request) -> str:
 
 @web.middleware
 async def _telling(request: web.Request, handler: _Handler) -> web.StreamResponse:
-    """Refusals, and what aiohttp refuses by itself, as OperationOutcomes."""
+    """Convert `Refused` errors and aiohttp's own errors to OperationOutcomes."""
     QUESTION.set(question_of(request))
     try:
         return await handler(request)
@@ -122,7 +126,11 @@ async def _telling(request: web.Request, handler: _Handler) -> web.StreamRespons
         return _plain(413, told)
     except web.HTTPMethodNotAllowed as error:
         allowed = ", ".join(sorted(error.allowed_methods))
-        told = outcome_of("error", "not-supported", f"{request.method} is not served here; {allowed} is.")
+        told = outcome_of(
+            "error",
+            "not-supported",
+            f"The method {request.method} is not allowed at this URL. Use {allowed}.",
+        )
         return _plain(405, told, {hdrs.ALLOW: allowed})
 
 
@@ -135,18 +143,18 @@ async def _refused(request: web.Request, refusal: Refused) -> web.StreamResponse
         headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
     if kind.status >= 500:
         _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
-        if not isinstance(refusal, Told):  # what the node said of itself is for the log
+        if not isinstance(refusal, Told):  # The node's internal details belong in the log only.
             refusal = Refused("gateway.unreachable")
     if refusal.code == "gateway.no_format":
         return _plain(kind.status, outcome(refusal), headers)
     try:
         return await answer(request, outcome(refusal), status=kind.status, headers=headers)
-    except Refused:  # it accepts nothing that we write
+    except Refused:  # The client accepts none of the supported formats.
         return _plain(kind.status, outcome(refusal), headers)
 
 
 def _plain(status: int, told: object, headers: dict[str, str] | None = None) -> web.Response:
-    """JSON, whatever the request accepts."""
+    """Return a JSON response, ignoring the Accept header."""
     return web.Response(
         status=status, body=encode(told), content_type="application/fhir+json", headers=headers
     )

@@ -1,4 +1,4 @@
-"""Who sends a request: a token in its header, which stands for a person of the institution and what an app may do.
+"""Authenticate requests by bearer token, and enforce SMART scopes.
 
 Source: RFC 6750, section 2.1.
 """
@@ -17,20 +17,23 @@ TOKEN_CHARS_MAX: Final = 8_192
 
 
 class Askers(Protocol):
-    """Whom tokens stand for. `gateway.smart` gives them out."""
+    """Resolves access tokens, which `gateway.smart` issues, to requesters."""
 
     async def asker(self, token: str) -> Asker:
-        """Raises Refused `gateway.unauthorised`."""
+        """Return the requester for a token. Raises Refused `gateway.unauthorised`."""
         ...
 
 
 async def who_asks(request: web.Request, askers: Askers) -> Asker:
-    """Raises Refused `gateway.unauthorised`, and as `for_purpose`."""
+    """Authenticate a request and apply its purpose header.
+
+    Raises Refused `gateway.unauthorised`, or as `for_purpose`.
+    """
     return for_purpose(await askers.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
 
 
 def bearer(request: web.Request) -> str:
-    """A request's token. Raises Refused `gateway.unauthorised`."""
+    """Return the request's bearer token. Raises Refused `gateway.unauthorised`."""
     scheme, _, token = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
     is_token = token.isascii() and 0 < len(token.strip()) <= TOKEN_CHARS_MAX
     if scheme.lower() != "bearer" or not is_token:
@@ -39,12 +42,12 @@ def bearer(request: web.Request) -> str:
 
 
 def themselves(asker: Asker) -> dict[str, Any]:
-    """The person who asks, as the Practitioner that `fhirUser` names."""
+    """Return the requester as the Practitioner resource to which `fhirUser` refers."""
     person = {"resourceType": "Practitioner", "id": asker.session.identity.hex(), "active": True}
     return {**person, "name": [{"text": asker.name}]} if asker.name else person
 
 
 def require_scope(asker: Asker, interaction: str, resource_type: str) -> None:
-    """`interaction` is one of SMART's letters: `r` to read, `s` to search. Raises Refused `gateway.out_of_scope`."""
+    """Check that the scopes allow a SMART interaction, such as `r` or `s`. Raises Refused `gateway.out_of_scope`."""
     if not asker.scopes.may(interaction, resource_type):
         raise Refused("gateway.out_of_scope", f"{resource_type}.{interaction}")

@@ -1,4 +1,4 @@
-"""Bundles that answer with resources of charts: searches, and operations that give several.
+"""Build searchset Bundles for searches and operations.
 
 Source: FHIR R4 bundle.html#searchset, search.html#3.1.1.4.5.
 """
@@ -16,12 +16,12 @@ from consilium.gateway.rest.responses import encode
 
 
 def raw(entry: Entry) -> msgspec.Raw:
-    """A resource as it is sent, digit by digit as its author wrote it, to be put into a Bundle or an answer."""
+    """Return a resource's encoded JSON for embedding in a response, preserving the author's decimal digits."""
     return msgspec.Raw(entry.body or encode(entry.resource))
 
 
 def bundle_entry(entry: Entry, base: str, mode: str = "match") -> dict[str, Any]:
-    """A resource as an entry of a searchset."""
+    """Return a searchset entry for a resource."""
     return {
         "fullUrl": f"{base}/{entry.type}/{entry.id}",
         "resource": raw(entry),
@@ -32,8 +32,10 @@ def bundle_entry(entry: Entry, base: str, mode: str = "match") -> dict[str, Any]
 def searchset(
     entries: Iterable[dict[str, Any]], address: str, total: int | None, further: str | None = None
 ) -> dict[str, Any]:
-    """What was found at an address, and the note that something may be missing. `total` counts the matches of all
-    pages, `further` is the address of the next one."""
+    """Return a searchset Bundle, with the warning that results may be incomplete.
+
+    `total` counts the matches on all pages, and `further` is the URL of the next page.
+    """
     links = [{"relation": "self", "url": address}]
     if further is not None:
         links.append({"relation": "next", "url": further})

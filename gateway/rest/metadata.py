@@ -1,6 +1,6 @@
-"""What is served, and whether it is: `/fhir/metadata`, `/livez` and `/healthz`. They need no token.
+"""The unauthenticated routes `/fhir/metadata`, `/livez` and `/healthz` (alias `/health`).
 
-`/health` is `/healthz`. Who restarts processes asks `/livez`: an endpoint whose node is away is well.
+Process supervisors should use `/livez`, because restarting the endpoint does not help if its node is down.
 
 Source: FHIR R4 http.html#capabilities.
 """
@@ -23,7 +23,7 @@ HEALTH: Final = ("/healthz", "/health")
 
 
 def routes(parts: Sequence[Served], health: Callable[[], Awaitable[dict[str, Any]]]) -> list[web.RouteDef]:
-    """`health` says how the endpoint is; `healthy` is one of its members."""
+    """Return the metadata and health routes. `health` returns a status object with the key `healthy`."""
     started = instant(wall_ms())
 
     async def metadata(request: web.Request) -> web.StreamResponse:

@@ -1,6 +1,6 @@
-"""Refusals as FHIR says them: an OperationOutcome and a status.
+"""Convert errors to FHIR OperationOutcomes and HTTP statuses.
 
-A program reads the code of the catalogue in `details`, a person the sentence beside it and what to do in `diagnostics`.
+`details` holds the error code and message, and `diagnostics` holds the remedy.
 
 Source: FHIR R4 operationoutcome.html, http.html#Status-Codes.
 """
@@ -14,18 +14,18 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_away
 
 CODES: Final = "urn:consilium:error"
-"""The system of the catalogue's codes."""
+"""The code system for Consilium error codes."""
 
 
 class Kind(NamedTuple):
-    """The HTTP status of a refusal, and its code of HL7's issue-type."""
+    """An error's HTTP status and FHIR issue type."""
 
     status: int
     issue: str
 
 
 INVALID: Final = Kind(400, "invalid")
-"""Of whatever stands in no table: the request is at fault."""
+"""The default for unlisted error codes."""
 AWAY: Final = Kind(503, "transient")
 
 KINDS: Final[Mapping[str, Kind]] = {
@@ -49,15 +49,17 @@ KINDS: Final[Mapping[str, Kind]] = {
 
 
 class Place(NamedTuple):
-    """A fault in what was sent: the path of an element, and what is wrong there."""
+    """A validation problem: an element's path and what is wrong with it."""
 
     path: str
     reason: str
 
 
 class Told(Refused):
-    """A refusal that knows its own status, for codes that stand in no table here. `places` are the single faults,
-    `remedy` is for who speaks HTTP, where the catalogue's is for others."""
+    """An error with an explicit HTTP status.
+
+    `places` lists validation problems, and `remedy` overrides the catalogue's.
+    """
 
     def __init__(
         self, code: str, detail: str, kind: Kind, places: Sequence[Place] = (), remedy: str = ""
@@ -69,14 +71,14 @@ class Told(Refused):
 
 
 def kind_of(refusal: Refused) -> Kind:
-    """With which status a refusal is answered."""
+    """Return the HTTP status and issue type for an error."""
     if isinstance(refusal, Told):
         return refusal.kind
     return KINDS.get(refusal.code, AWAY if is_away(refusal) else INVALID)
 
 
 def outcome(refusal: Refused) -> dict[str, Any]:
-    """The OperationOutcome of a refusal: an issue for each fault."""
+    """Return an error as an OperationOutcome, with one issue per validation problem."""
     issue, remedy = kind_of(refusal).issue, refusal.entry.remedy
     if isinstance(refusal, Told):
         remedy = refusal.remedy or remedy
@@ -90,8 +92,8 @@ def outcome(refusal: Refused) -> dict[str, Any]:
 
 
 def outcome_of(severity: str, issue: str, text: str, remedy: str = "", *, code: str = "") -> dict[str, Any]:
-    """An OperationOutcome with one issue."""
-    text = text.encode(errors="replace").decode()  # it may repeat a header, which may be no text
+    """Return an OperationOutcome with one issue."""
+    text = text.encode(errors="replace").decode()  # The text may quote a header with invalid UTF-8.
     details: dict[str, Any] = {"coding": [{"system": CODES, "code": code}]} if code else {}
     found: dict[str, Any] = {"severity": severity, "code": issue, "details": {**details, "text": text}}
     if remedy:

@@ -1,4 +1,4 @@
-"""What a request gives to an operation: in its address, or as a Parameters resource in its body.
+"""Read a FHIR operation's parameters from the query string or a Parameters body.
 
 Source: FHIR R4 operations.html#executing, http.html#prefer.
 """
@@ -16,57 +16,65 @@ from consilium.ingest.validation.periods import Interval, moment
 from consilium.ledger.errors import Refused
 
 VALUES_MAX: Final = 200
-"""Of one request."""
+"""The maximum number of parameter values per request."""
 NUMBER_DIGITS_MAX: Final = 9
 ABOUT_THE_ANSWER: Final = frozenset({"_format", "_pretty"})
 
 
 @dataclass(slots=True)
 class Given:
-    """Texts and resources, by the names of their parameters."""
+    """An operation's text and resource parameters, by name."""
 
     texts: dict[str, list[str]] = field(default_factory=dict)
     resources: dict[str, Mapping[str, Any]] = field(default_factory=dict)
 
     def one(self, name: str) -> str | None:
-        """The only value of a parameter, or None. Raises Refused `gateway.bad_request`."""
+        """Return a parameter's only value, or None. Raises Refused `gateway.bad_request` if it is repeated."""
         found = self.texts.get(name, [])
         if len(found) > 1:
             raise Refused("gateway.bad_request", f"{name} is given {len(found)} times")
         return found[0] if found else None
 
     def listed(self, name: str) -> Sequence[str]:
-        """All values of a parameter, repeated or with commas between them."""
+        """Return all values of a repeated or comma-separated parameter."""
         return [part for text in self.texts.get(name, []) for part in text.split(",") if part]
 
     def flag(self, name: str) -> bool | None:
-        """True or false, or None. Raises Refused `gateway.bad_request`."""
+        """Return a boolean parameter, or None if absent. Raises Refused `gateway.bad_request`."""
         text = self.one(name)
         if text not in (None, "true", "false"):
-            raise Refused("gateway.bad_request", f"{name} is true or false")
+            raise Refused("gateway.bad_request", f"{name} must be true or false")
         return None if text is None else text == "true"
 
     def number(self, name: str) -> int | None:
-        """A count from 0, or None. Raises Refused `gateway.bad_request`."""
+        """Return a non-negative integer parameter, or None if absent. Raises Refused `gateway.bad_request`."""
         text = self.one(name)
         if text is None:
             return None
         if not (text.isascii() and text.isdigit() and len(text) <= NUMBER_DIGITS_MAX):
-            raise Refused("gateway.bad_request", f"{name} is a number from 0")
+            raise Refused("gateway.bad_request", f"{name} must be a non-negative integer")
         return int(text)
 
     def time(self, name: str) -> Interval | None:
-        """The time for which a date stands, or None. Raises Refused `gateway.bad_request`."""
+        """Return the interval that a date parameter covers, or None if absent.
+
+        Raises Refused `gateway.bad_request`.
+        """
         text = self.one(name)
         try:
-            return None if text is None else moment(text.replace(" ", "+"))  # a plus that nobody escaped
+            # An unescaped plus arrives as a space.
+            return None if text is None else moment(text.replace(" ", "+"))
         except (ValueError, OverflowError):
-            raise Refused("gateway.bad_request", f"{name} is no date or time of FHIR") from None
+            raise Refused("gateway.bad_request", f"{name} is not a valid FHIR date or dateTime") from None
 
 
 async def given(request: web.Request, known: Collection[str]) -> Given:
-    """What the request gives. Raises Refused `gateway.bad_request` for what is not among `known`, unless the client
-    wants that ignored; `gateway.unsupported_media`."""
+    """Read a request's operation parameters.
+
+    Raises:
+        Refused: `gateway.bad_request` for a parameter not in `known`, unless handling is lenient, or
+            `gateway.unsupported_media`.
+    """
     found = Given()
     for name, text in request.query.items():
         found.texts.setdefault(name, []).append(text)
@@ -77,27 +85,32 @@ async def given(request: web.Request, known: Collection[str]) -> Given:
         raise Refused("gateway.bad_request", f"{count} values; a request has at most {VALUES_MAX}")
     unknown = (found.texts.keys() | found.resources.keys()) - set(known) - ABOUT_THE_ANSWER
     if unknown and "handling=lenient" not in wishes(request):
-        told = f"{', '.join(sorted(unknown))[:200]}: no parameter here"
-        raise Refused("gateway.bad_request", f"{told}; there are {', '.join(sorted(known)) or 'none'}")
+        told = f"{', '.join(sorted(unknown))[:200]}: unknown parameter"
+        raise Refused("gateway.bad_request", f"{told}; supported: {', '.join(sorted(known)) or 'none'}")
     return found
 
 
 def wishes(request: web.Request) -> set[str]:
-    """What the client prefers, such as `respond-async`."""
+    """Return the normalised values of the Prefer header, such as `respond-async`."""
     told = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
     return {"".join(one.split()).lower() for one in told}
 
 
 def _take(body: Any, found: Given, known: Collection[str]) -> None:
-    """Take what a Parameters resource has, or the resource that the operation is about by itself."""
+    """Add the values of a Parameters body.
+
+    Any other resource is taken as the `resource` parameter, if there is one.
+    """
     if "resource" in known and isinstance(body, dict) and body.get("resourceType") != "Parameters":
         found.resources["resource"] = body
         return
     if not isinstance(body, dict) or body.get("resourceType") != "Parameters":
-        raise Refused("gateway.bad_request", "the body is no Parameters resource")
+        raise Refused("gateway.bad_request", "the body is not a Parameters resource")
     parameters = body.get("parameter", [])
     if not isinstance(parameters, list) or len(parameters) > VALUES_MAX:
-        raise Refused("gateway.bad_request", f"Parameters.parameter is a list of at most {VALUES_MAX}")
+        raise Refused(
+            "gateway.bad_request", f"Parameters.parameter must be a list of at most {VALUES_MAX} items"
+        )
     for one in parameters:
         name = one.get("name") if isinstance(one, dict) else None
         if not isinstance(name, str):
@@ -111,5 +124,5 @@ def _take(body: Any, found: Given, known: Collection[str]) -> None:
         if isinstance(value, dict) and isinstance(value.get("reference"), str):
             value = value["reference"]
         if not isinstance(value, str | int):
-            raise Refused("gateway.bad_request", f"{name[:100]} has no value that can be read here")
+            raise Refused("gateway.bad_request", f"{name[:100]} has no value of a supported type")
         found.texts.setdefault(name, []).append(str(value))

@@ -1,6 +1,6 @@
-"""Reading by id: a resource, a version of it, all its versions, everything of a patient, and what its author wrote.
+"""Routes for read, vread, history, `Patient/[id]/$everything` and original records.
 
-`Binary/[record]` is the untouched original of any resource: as it is, or as a FHIR Binary for who accepts nothing else.
+`Binary/[record]` returns any record's original bytes, wrapped in a Binary if the client accepts only FHIR.
 
 Source: FHIR R4 http.html#read, #vread, #history; operation-patient-everything.html; binary.html.
 """
@@ -36,22 +36,22 @@ SERVED: Final = Served(
     },
 )
 EVERYTHING: Final = ("_count", "_from", "_since", "_sort", "_type", "end", "start")
-"""Parameters of `$everything`; `_from` stands in the links to further pages."""
+"""The parameters of `$everything`. `_from` is the offset used in paging links."""
 NEWEST_FIRST: Final = "-_lastUpdated"
 
 
 class Accepted(Protocol):
-    """What somebody wrote a moment ago, and no chart has yet."""
+    """A source of accepted writes that have not yet appeared in a chart."""
 
     async def read(self, asker: Asker, kind: str, identifier: str) -> Entry | None:
-        """The newest version, for who wrote it; None where a chart has it, or nobody does."""
+        """Return the requester's own pending version of a resource, or None."""
         ...
 
 
 def routes(
     askers: Askers, charts: Charts, names: Names = NO_NAMES, accepted: Accepted | None = None
 ) -> list[web.RouteDef]:
-    """See the module. `names` are what institutions are called: they write records, and are no part of any chart."""
+    """Return the read routes. `names` are institution names, which are served as Organization resources."""
     reader = _Reader(askers, charts, names, accepted)
     everything = f"{ROOT}/Patient/{ID}/$everything"
     return [
@@ -127,12 +127,12 @@ class _Reader:
         base = base_of(request)
         wanted = await asyncio.to_thread(
             lambda: list(_wanted(chart, asked))
-        )  # a chart may have 10,000 times of care
+        )  # Filtering may parse 10,000 dates, so it runs in a thread.
         found = [one for one in wanted if asker.scopes.may("r", one.type)]
         if (order := asked.one("_sort")) == NEWEST_FIRST:
             found.reverse()
         elif order is not None:
-            raise Refused("gateway.bad_request", f"_sort={order[:100]}: there is {NEWEST_FIRST} here")
+            raise Refused("gateway.bad_request", f"_sort={order[:100]}: only {NEWEST_FIRST} is supported")
         start, count = asked.number("_from") or 0, asked.number("_count")
         page = found[start:] if count is None else found[start : start + count]
         further = None
@@ -149,7 +149,7 @@ class _Reader:
         return await answer(request, searchset(entries, self_of(request), len(found), further))
 
     async def original(self, request: web.Request) -> web.StreamResponse:
-        """What an author wrote, of whatever type: as it is, or as a Binary for who accepts FHIR alone."""
+        """Serve a record's original bytes, wrapped in a Binary if the client accepts only FHIR."""
         identifier = request.match_info["id"]
         asker = await who_asks(request, self._askers)
         for chart in await self._where(asker, "Binary", identifier):
@@ -170,7 +170,7 @@ class _Reader:
         raise _missing("Binary", identifier)
 
     async def _versions(self, request: web.Request) -> list[Entry]:
-        """All versions that may be read, the newest first."""
+        """Return all readable versions of the requested resource, newest first."""
         kind, identifier = request.match_info["type"], request.match_info["id"]
         asker = await who_asks(request, self._askers)
         require_scope(asker, "r", kind)
@@ -182,7 +182,7 @@ class _Reader:
         raise _missing(kind, identifier)
 
     async def _where(self, asker: Asker, kind: str, identifier: str) -> Sequence[OpenChart]:
-        """The charts in which it may be: the patient's own, that of the launch, or those that are open."""
+        """Return the charts to look in: the requested Patient's, the launch patient's, or all that are open."""
         if kind == "Patient" and not any(
             one.find(kind, identifier) is not None for one in self._charts.opened(asker)
         ):
@@ -193,8 +193,7 @@ class _Reader:
 
 
 def _wanted(chart: OpenChart, asked: Given) -> Iterator[Entry]:
-    """The resources of these types, recorded since, and of a time of care between `start` and `end`, as far as they say
-    when they are from."""
+    """Yield the entries that match `_type`, `_since`, `start` and `end`. Undated entries pass the care date filter."""
     types = set(asked.listed("_type"))
     since, start, end = (asked.time(name) for name in ("_since", "start", "end"))
     for entry in chart:
@@ -214,7 +213,7 @@ def _all(chart: OpenChart) -> list[Entry]:
 
 
 def _institution(identifier: str, name: str) -> dict[str, Any]:
-    """An institution of the network, as `meta.source` of its records and the actors of consents name it."""
+    """Return a member institution as an Organization resource."""
     known = [{"system": IDENTITY_SYSTEM, "value": identifier}]
     return {
         "resourceType": "Organization",
@@ -226,7 +225,7 @@ def _institution(identifier: str, name: str) -> dict[str, Any]:
 
 
 def _missing(kind: str, identifier: str) -> Refused:
-    return Refused("gateway.not_found", f"{kind}/{identifier} is in no chart that you have open")
+    return Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
 
 
 def _etag(entry: Entry) -> str:
@@ -244,7 +243,7 @@ async def _one(request: web.Request, entry: Entry) -> web.StreamResponse:
 
 
 def _content(binary: Entry) -> bytes:
-    """What is in a Binary, empty where its author wrote no base64."""
+    """Return a Binary's decoded data, or empty bytes if it is not valid base64."""
     try:
         return base64.b64decode(str(binary.resource.get("data", "")))
     except ValueError:
@@ -252,7 +251,7 @@ def _content(binary: Entry) -> bytes:
 
 
 def _wants_fhir(request: web.Request) -> bool:
-    """Whether the client accepts FHIR, and not just anything."""
+    """Return whether the client explicitly accepts a FHIR format, rather than `*/*`."""
     if "_format" in request.query:
         return True
     if "*/*" in request.headers.get(hdrs.ACCEPT, "*/*"):

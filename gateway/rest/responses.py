@@ -1,6 +1,6 @@
-"""A resource as the request wants to have it: JSON or XML, packed or not, and nothing where the client has it already.
+"""Encode FHIR responses with content negotiation and compression, and read request bodies.
 
-Decimals keep their digits: `1.10` is no `1.1`. Answers are patients' records, so no cache on the way may keep one.
+Decimals keep their digits (`1.10` stays `1.10`). Responses hold patient data, so caching is forbidden.
 
 Source: FHIR R4 http.html, sections 3.1.0.1.10 (mime types), 3.1.0.1.11 (`_format`), 3.1.0.1.3 (ETag); json.html.
 """
@@ -26,13 +26,13 @@ XML: Final = xml.MEDIA_TYPE
 FHIR_VERSION: Final = "4.0"
 PACKED_FROM_BYTES: Final = 2_048
 HEAVY_BYTES: Final = 256 * 1024
-"""A larger answer is packed, and written for people, in a thread."""
+"""Larger responses are compressed and pretty-printed in a worker thread."""
 HEAVY_XML_BYTES: Final = 16 * 1024
-"""One of more JSON is written as XML in a thread."""
+"""Larger JSON is converted to XML in a worker thread."""
 BODY_BYTES_MAX: Final = 1024 * 1024
 
 PRIVATE: Final = {hdrs.CACHE_CONTROL: "no-store", "X-Content-Type-Options": "nosniff"}
-"""Headers of every answer that has something of a patient: nobody on the way keeps it, or takes it for a page."""
+"""Headers that forbid caching and MIME sniffing, for every response with patient data."""
 
 _FORMATS: Final[Mapping[str, str]] = {
     "json": JSON,
@@ -53,20 +53,20 @@ _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
 
 
 def encode(value: Any) -> bytes:
-    """A resource as JSON."""
+    """Encode a value as JSON, preserving decimal digits."""
     return _encoder.encode(value)
 
 
 def decode(raw: bytes) -> Any:
-    """A resource from JSON: numbers with a fraction are Decimal. Raises msgspec.DecodeError."""
+    """Decode JSON, with fractional numbers as Decimal. Raises msgspec.DecodeError."""
     return _decoder.decode(raw)
 
 
 def format_of(request: web.Request) -> str:
-    """JSON or XML, as `_format` or else the header `Accept` says. Raises Refused `gateway.no_format`."""
+    """Choose JSON or XML from `_format` or the Accept header. Raises Refused `gateway.no_format`."""
     asked = request.query.get("_format")
     if asked is not None:
-        # a plus that nobody escaped arrives as a space
+        # An unescaped plus arrives as a space.
         found = _format(asked.strip().replace(" ", "+"))
         if found is None:
             raise Refused("gateway.no_format", f"_format={asked[:100]}")
@@ -87,7 +87,7 @@ def format_of(request: web.Request) -> str:
 
 
 def _wish(part: str) -> tuple[str, float]:
-    """A media range without its weight, and that."""
+    """Split an Accept item into its media range and its q weight."""
     name, *parameters = (one.strip() for one in part.split(";"))
     weight, kept = 1.0, [name]
     for parameter in parameters:
@@ -103,7 +103,7 @@ def _wish(part: str) -> tuple[str, float]:
 
 
 def _format(name: str) -> str | None:
-    """The format of a media type, None where it is not served, or for another version of FHIR."""
+    """Return the response format for a media type, or None if the type or its FHIR version is unsupported."""
     kind, *parameters = (one.strip() for one in name.lower().split(";"))
     for parameter in parameters:
         key, _, value = parameter.partition("=")
@@ -119,7 +119,7 @@ async def answer(
     status: int = 200,
     headers: Mapping[str, str] | None = None,
 ) -> web.Response:
-    """A response with a resource: a value, or a `msgspec.Raw` of its JSON. Raises Refused `gateway.no_format`."""
+    """Build a response from a resource or its `msgspec.Raw` JSON. Raises Refused `gateway.no_format`."""
     media_type = format_of(request)
     body = encode(resource)
     if media_type == XML:
@@ -143,7 +143,7 @@ async def answer(
 
 
 def attachment(raw: bytes, media_type: str, name: str = "") -> web.Response:
-    """Bytes to be saved. A browser shows none of them as a page of this address."""
+    """Return bytes as a download, sandboxed so that a browser cannot render them on this origin."""
     headers = {
         hdrs.CONTENT_TYPE: media_type if _MEDIA_TYPE.fullmatch(media_type) else "application/octet-stream",
         hdrs.CONTENT_DISPOSITION: f'attachment; filename="{name}"' if name else "attachment",
@@ -154,7 +154,7 @@ def attachment(raw: bytes, media_type: str, name: str = "") -> web.Response:
 
 
 def http_date(time_ms: int) -> str:
-    """A time as headers have it."""
+    """Format a time as an HTTP date."""
     return formatdate(time_ms / 1000, usegmt=True)
 
 
@@ -163,15 +163,18 @@ async def _off_loop(is_heavy: bool, work: Callable[[], bytes]) -> bytes:
 
 
 async def body_of(request: web.Request) -> bytes:
-    """A request's body, without the mark that some editors put before UTF-8."""
+    """Return a request's body without a UTF-8 byte order mark."""
     return (await request.read()).removeprefix(BOM_UTF8)
 
 
 async def read_resource(request: web.Request) -> Any:
-    """The resource in a request's body. Raises Refused `gateway.unsupported_media`, `gateway.bad_request`."""
+    """Parse the JSON resource in a request's body.
+
+    Raises Refused `gateway.unsupported_media`, `gateway.bad_request`.
+    """
     if request.content_type not in (JSON, "application/json"):
         raise Refused("gateway.unsupported_media", f"Content-Type: {request.content_type[:100]}")
     try:
         return decode(await body_of(request))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise Refused("gateway.bad_request", f"the body is no JSON in UTF-8: {error}") from None
+        raise Refused("gateway.bad_request", f"the body is not valid UTF-8 JSON: {error}") from None

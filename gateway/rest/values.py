@@ -1,4 +1,4 @@
-"""JSON of a known shape that is no FHIR, as the portal's pages send and get it."""
+"""Read and write the typed, non-FHIR JSON that the portal uses."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 async def read_value(request: web.Request, kind: type[T]) -> T:
-    """What a page sent. Raises Refused `gateway.bad_request`."""
+    """Decode a request's JSON body as `kind`. Raises Refused `gateway.bad_request`."""
     try:
         return msgspec.json.decode(await request.read(), type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -23,7 +23,7 @@ async def read_value(request: web.Request, kind: type[T]) -> T:
 
 
 def answered(value: Any, status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:
-    """Something as JSON."""
+    """Return a JSON response that must not be cached."""
     return web.Response(
         status=status,
         body=msgspec.json.encode(value),

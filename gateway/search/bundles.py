@@ -1,4 +1,4 @@
-"""A page as a Bundle that answers a search.
+"""Convert a page of search results to a searchset Bundle.
 
 Source: FHIR R4 bundle.html#searchset, search.html#3.1.1.4.5.
 """
@@ -19,8 +19,7 @@ CURSOR: Final = "_cursor"
 
 
 def bundle_of(page: Page, base: str, address: str, cursor: str | None) -> dict[str, Any]:
-    """The Bundle of a page. `base` is the endpoint's address, `address` that of the search, where `cursor` leads to the
-    next page."""
+    """Return a page's Bundle. `address` is the search URL without its query, and `cursor` leads to the next page."""
     query = page.query
     is_count = query.summary == "count"
     bundle = searchset(
@@ -44,7 +43,7 @@ def _entry(entry: Entry, query: Query, base: str, mode: str) -> dict[str, Any]:
 
 
 def _ignored(names: Sequence[str]) -> list[dict[str, Any]]:
-    """What the asker should know of a query that was not obeyed in all."""
+    """Return a warning entry that lists the ignored parameters, if there are any."""
     if not names:
         return []
     issue = {

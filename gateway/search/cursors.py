@@ -1,8 +1,9 @@
-"""Where a search goes on: the address of the next page, which only the same asker can use.
+"""Encrypted paging cursors, each bound to one requester.
 
-A cursor carries the query and the last match that was sent, under a key of this process. So an address names no
-patient and no diagnosis, nothing is kept for pages that nobody fetches, and after a restart one searches again. What
-was recorded meanwhile moves nothing: the next page begins behind the last match, wherever that stands."""
+A cursor holds the query and the last match, encrypted with a per-process key. URLs therefore reveal no patient or
+diagnosis, and the server keeps no paging state, but a restart invalidates cursors. New records do not shift pages,
+because the next page starts after the last match.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +19,11 @@ from consilium.client.crypto import boxes
 from consilium.ledger.errors import Refused
 
 CURSOR_CHARS_MAX: Final = 7_500
-"""An address with it fits into what a server reads of one."""
+"""Keeps a paging URL within the server's request line limit."""
 
 
 class Place(msgspec.Struct, array_like=True, frozen=True):
-    """The query's type, names and values; the id of the last match that was sent, and how many there were until
-    then."""
+    """A paging position: the query, the id of the last match sent, and the number of matches sent."""
 
     type: str
     given: list[tuple[str, str]]
@@ -32,26 +32,26 @@ class Place(msgspec.Struct, array_like=True, frozen=True):
 
 
 _decoder: Final = msgspec.msgpack.Decoder(Place)
-"""Made here, once: msgspec must not meet a type in two threads at a time."""
+"""Created at import, because msgspec must not process a new type in two threads concurrently."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cursors:
-    """`key` has 32 random bytes, and lives as long as the process."""
+    """Encrypts and decrypts cursors with `key`, which is 32 random bytes generated per process."""
 
     key: bytes
 
     def write(self, place: Place, asker: bytes) -> str:
-        """The cursor of a place, for the asker whose mark this is."""
+        """Encrypt a paging position for the requester identified by `asker`."""
         message = msgspec.msgpack.encode(place)
-        # the same place gives the same cursor, and no two give the same nonce
+        # The nonce is a keyed hash of the content, so different positions never share one.
         told = len(asker).to_bytes(4, "big") + asker + message
         nonce = hashlib.blake2b(told, key=self.key, digest_size=boxes.CIPHER_NONCE_BYTES).digest()
         sealed = nonce + boxes.encrypt(self.key, nonce, message, asker)
         return base64.urlsafe_b64encode(sealed).decode().rstrip("=")
 
     def read(self, cursor: str, asker: bytes) -> Place:
-        """Raises Refused `search.bad_cursor`: another's, another process's, or damaged."""
+        """Decrypt a cursor. Raises Refused `search.bad_cursor` if it is damaged or for another user or process."""
         try:
             sealed = base64.urlsafe_b64decode(cursor[:CURSOR_CHARS_MAX] + "=" * (-len(cursor) % 4))
             nonce, box = sealed[: boxes.CIPHER_NONCE_BYTES], sealed[boxes.CIPHER_NONCE_BYTES :]

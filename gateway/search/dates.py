@@ -1,6 +1,6 @@
-"""Dates and times as spans: `2024-03` is all of March, a Period what lies within it.
+"""Date search, which compares spans: `2024-03` is all of March.
 
-A span is a pair of microseconds since 1970, the second one no longer in it. What has no time zone is UTC.
+A span is a half-open pair of microseconds since 1970. Values without a time zone are UTC.
 
 Source: FHIR R4 search.html#date, search.html#prefix.
 """
@@ -17,11 +17,11 @@ Span = tuple[int, int]
 
 EARLIEST: Final = -(10**18)
 LATEST: Final = 10**18
-"""Ends of a Period that has none: before the year 1, and after 9999."""
+"""The bounds of an open-ended Period: before the year 1, and after 9999."""
 
 
 def span(written: str) -> Span:
-    """The time that a date, dateTime or instant means, as exactly as it was written. Raises ValueError."""
+    """Return the span of a date, dateTime or instant at its written precision. Raises ValueError."""
     found = dates.parse(written.replace(" ", "+"))  # An unescaped plus in a URL arrives as a space.
     if found.precision == "hour":
         raise ValueError("FHIR requires the minutes with the hour")
@@ -29,7 +29,7 @@ def span(written: str) -> Span:
 
 
 def read(value: Any, data_type: str) -> Iterator[Span]:
-    """The span of an element; none of one that says no time. Of a Timing, its outer limits count."""
+    """Yield an element's span, or nothing if it has no valid time. A Timing gives its outer limits."""
     if data_type == "Period":
         yield from _between(value)
     elif data_type == "Timing":
@@ -53,14 +53,14 @@ def _between(period: Mapping[str, Any]) -> Iterator[Span]:
 
 
 def wanted(text: str, now: int) -> Wanted:
-    """A date of a query, with its prefix; `now` is for `ap`, in the microseconds of a span. Raises Refused."""
+    """Parse a date search value with its prefix. `now`, in microseconds, is used for `ap`. Raises Refused."""
     prefix, written = split_prefix(text)
     try:
         low, high = span(written)
     except ValueError:
-        raise bad_value(text, "is no date, as in 2024-03-01 or ge2024-03-01T08:00:00Z") from None
+        raise bad_value(text, "is not a date such as 2024-03-01 or ge2024-03-01T08:00:00Z") from None
     if prefix == "ap":
-        # a tenth of the time between now and then, as HL7 recommends
+        # HL7 recommends a margin of 10% of the distance from now.
         margin = abs(now - low) // 10
         low, high = low - margin, high + margin
     return Wanted(_TESTS[prefix](low, high))

@@ -1,4 +1,4 @@
-"""What is sent along with matches: what they refer to, and what refers to them.
+"""Resolve `_include` and `_revinclude` within a chart.
 
 Source: FHIR R4 search.html#include.
 """
@@ -14,15 +14,14 @@ from consilium.gateway.search.query import Including
 from consilium.ledger.errors import Refused
 
 ROUNDS_MAX: Final = 4
-"""How far `:iterate` follows references from what it found."""
+"""The maximum depth of `:iterate`."""
 INCLUDED_MAX: Final = 2_000
 
 
 def included(
     chart: OpenChart, matched: Sequence[Entry], including: Sequence[Including], may: Callable[[str], bool]
 ) -> list[Entry]:
-    """What goes with the matches of one chart, each once, as far as the asker `may` have its type. Raises Refused
-    `search.over_limit`."""
+    """Return the distinct resources to include, limited to the types that `may` allows. Raises `search.over_limit`."""
     known = {(one.type, one.id) for one in matched}
     found: list[Entry] = []
     reached = list(matched)

@@ -1,7 +1,6 @@
-"""What a chart's resources have for each search parameter, found out when it is first asked for.
+"""Lazy per-chart indexes of search parameter values.
 
-A search of a chart that was searched before reads no resource: it looks values up, or compares them. What is kept here
-goes with the chart.
+Each parameter is extracted on first use and cached for the chart's lifetime, so later searches parse no resources.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from consilium.gateway.search import dates, quantities, references, texts, token
 from consilium.gateway.search.parameters import Parameter, Path
 
 Values = Sequence[tuple[Any, ...]]
-"""For each entry of a type, what it has."""
+"""A parameter's values for each entry of a type."""
 
 IDENTIFIER: Final = "identifier"
 TEXT: Final = "text"
@@ -49,8 +48,7 @@ _READERS: Final[Mapping[tuple[str, str], Reader]] = {
 
 
 class TypeIndex:
-    """The resources of one type in a chart, and what they have. Two threads that ask for the same at once find it out
-    twice, and nothing worse."""
+    """The index of one resource type in a chart. It needs no lock: racing threads only duplicate work."""
 
     def __init__(self, resource_type: str, entries: Sequence[Entry]) -> None:
         self.type = resource_type
@@ -58,23 +56,24 @@ class TypeIndex:
         self._kept: dict[Hashable, Any] = {}
 
     def kept(self, key: Hashable, find_out: Callable[[], T]) -> T:
-        """What was found out about these resources, or is now."""
+        """Return the cached value for `key`, computing it on first use."""
         if key not in self._kept:
             self._kept[key] = find_out()
         found: T = self._kept[key]
         return found
 
     def values(self, parameter: Parameter, aspect: str = PLAIN) -> Values:
-        """What each entry has for a parameter. `aspect` is what a modifier looks at instead."""
+        """Return each entry's values for a parameter. `aspect` selects the variant that a modifier needs."""
         return self.kept(("values", parameter.name, aspect), lambda: self._read(parameter, aspect))
 
     def _read(self, parameter: Parameter, aspect: str) -> Values:
-        known: dict[tuple[Any, ...], tuple[Any, ...]] = {}  # most have what others have too: it is kept once
+        # Many entries have equal values, so share the tuples.
+        known: dict[tuple[Any, ...], tuple[Any, ...]] = {}
         read = (values_of(one, parameter, aspect) for one in self.entries)
         return [known.setdefault(values, values) for values in read]
 
     def places(self, parameter: Parameter, aspect: str = PLAIN) -> Mapping[Hashable, frozenset[int]]:
-        """The entries that have a value, by value."""
+        """Return the inverted index from each value to its entries' positions."""
         return self.kept(("places", parameter.name, aspect), lambda: _places(self.values(parameter, aspect)))
 
 
@@ -85,14 +84,13 @@ def _places(values: Values) -> Mapping[Hashable, frozenset[int]]:
             places.setdefault(value, []).append(place)
     known: dict[
         frozenset[int], frozenset[int]
-    ] = {}  # a code with and without its system leads to the same entries
+    ] = {}  # Share equal sets: a code with and without its system has the same entries.
     sets = ((value, frozenset(those)) for value, those in places.items())
     return {value: known.setdefault(those, those) for value, those in sets}
 
 
 def values_of(entry: Entry, parameter: Parameter, aspect: str = PLAIN) -> tuple[Any, ...]:
-    """What one resource has for a parameter. Nothing, where its author's system wrote there what is no FHIR: others'
-    mistakes must not keep a chart from being searched."""
+    """Return a resource's values for a parameter. Invalid FHIR gives no values, so that it cannot break the search."""
     try:
         found = tuple(_read(parameter, aspect, entry.resource, entry.resource))
         hash(found)
@@ -102,8 +100,7 @@ def values_of(entry: Entry, parameter: Parameter, aspect: str = PLAIN) -> tuple[
 
 
 def _read(parameter: Parameter, aspect: str, within: Any, resource: Any) -> Iterator[Any]:
-    """What an element has for a parameter. A composite has, for each place with all of its parts, their
-    values."""
+    """Yield a parameter's values in an element. A composite yields one tuple per element that has all components."""
     for path in parameter.paths:
         for element in path.elements(resource if path.from_resource else within):
             if parameter.components:
@@ -115,7 +112,7 @@ def _read(parameter: Parameter, aspect: str, within: Any, resource: Any) -> Iter
 
 
 def index_of(chart: OpenChart, resource_type: str) -> TypeIndex:
-    """That of one type of a chart."""
+    """Return a chart's index for a resource type, creating it if necessary."""
     key = (TypeIndex, resource_type)
     found: TypeIndex | None = chart.index.get(key)
     if found is None:

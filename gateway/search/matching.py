@@ -1,7 +1,7 @@
-"""Which resources of a chart meet a query's criteria.
+"""Select the resources in a chart that match a query's criteria.
 
-What can be looked up goes first, as sets that are cut with each other; what must be compared then looks at the few
-that are left."""
+Indexed criteria are intersected first, and the remaining ones are tested on the result.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consilium.gateway.search.query import Chained, Comparison, Criterion, Missi
 
 
 def places(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> Sequence[int]:
-    """Which entries of a type meet all criteria, in the order of the chart."""
+    """Return the positions of the entries that match all criteria, in chart order."""
     known: list[frozenset[int]] = []
     others: list[Criterion] = []
     for criterion in criteria:
@@ -37,7 +37,7 @@ def _known(index: TypeIndex, criterion: Comparison) -> frozenset[int]:
 
 
 def _meeting(chart: OpenChart, index: TypeIndex, criterion: Criterion, among: Iterable[int]) -> list[int]:
-    """Those `among` them that meet a criterion, in their order."""
+    """Filter the positions in `among` by one criterion, preserving order."""
     match criterion:
         case Comparison(parameter, wanted, aspect, negated):
             values = index.values(parameter, aspect)

@@ -1,4 +1,4 @@
-"""One page of what a query finds in open charts.
+"""Run a query over open charts and return one page of results.
 
 Source: FHIR R4 search.html, http.html#paging.
 """
@@ -19,7 +19,7 @@ from consilium.gateway.search.sorting import in_order
 
 @dataclass(slots=True)
 class Page:
-    """`total` counts the matches of all pages; `further` is where the next page begins, None on the last one."""
+    """A page of results. `total` counts all matches, and `further` is the next page's position, or None."""
 
     query: Query
     matches: Sequence[Entry]
@@ -35,11 +35,12 @@ def search(
     after: Place | None = None,
     may: Callable[[str], bool] = lambda _: True,
 ) -> Page:
-    """The page that begins after a place, else the first. What is included is limited to types that the asker `may`
-    have. A chart that nobody searched before is indexed here, so a large one is searched off the event loop. Raises
-    Refused."""
+    """Return the page after position `after`, or the first page. Includes are limited to types that `may` allows.
+
+    The first search indexes a chart, so run this off the event loop. Raises Refused `search.over_limit`.
+    """
     indexes = [index_of(chart, query.type) for chart in charts]
-    found: list[int] = []  # numbers alone: ten thousand small objects would set off the collector
+    found: list[int] = []  # Use plain integers: 10,000 small objects would trigger garbage collection.
     before = 0
     for chart, index in zip(charts, indexes, strict=True):
         found += [before + place for place in places(chart, index, query.criteria)]
@@ -60,7 +61,7 @@ def search(
 
 
 def _entry(indexes: Sequence[TypeIndex], place: int) -> Entry:
-    """The entry at a place that counts those of all indexes."""
+    """Return the entry at a position in the concatenation of all indexes."""
     for index in indexes:
         if place < len(index.entries):
             return index.entries[place]
@@ -69,7 +70,7 @@ def _entry(indexes: Sequence[TypeIndex], place: int) -> Entry:
 
 
 def _start(indexes: Sequence[TypeIndex], ordered: Sequence[int], after: Place) -> int:
-    """Behind the last match that was sent, wherever it stands; where it stood, if it is there no more."""
+    """Return the offset after the last match sent, or its former offset if it no longer matches."""
     passed = min(after.passed, len(ordered))
     if passed and _entry(indexes, ordered[passed - 1]).id == after.last:
         return passed

@@ -1,7 +1,7 @@
-"""HL7's search parameters of R4, and the elements that each compares.
+"""The FHIR R4 search parameters and the elements that each one covers.
 
-`parameters_r4.json` holds them; `scripts/derive_search_r4.py` derives it from HL7's definitions and documents its
-shape."""
+`scripts/derive_search_r4.py` derives `parameters_r4.json` from HL7's definitions and documents its format.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +22,7 @@ _STEP: Final = re.compile(r"(?P<name>\w+)(?:\[(?P<member>\w+)=(?P<value>[^\]]+)\
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One member further. `only` is a member and the value that it must have; `exists` asks whether there is an element
-    that is not false."""
+    """One step of a path. `only` filters by a child's value, and `exists` tests for an element that is not false."""
 
     name: str
     only: tuple[str, str] | None = None
@@ -32,8 +31,10 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """A way through JSON to elements of one type, from the resource or from where a composite is. `systems` are those
-    that codes there have without saying so."""
+    """A path to elements of one data type, from the resource or a composite's root.
+
+    `systems` are implied code systems.
+    """
 
     steps: tuple[Step, ...]
     data_type: str
@@ -41,14 +42,17 @@ class Path:
     systems: tuple[str, ...] = ()
 
     def elements(self, value: Any) -> Iterator[Any]:
-        """What stands there, one by one."""
+        """Yield the elements at this path."""
         return _walk(value, self.steps)
 
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """What a name means for a type of resource. `targets` limits which types of references count, empty where all do,
-    and `leads_to` are those that they may lead to. `components` are the parts of a composite."""
+    """A search parameter of a resource type.
+
+    `targets`, if not empty, restricts the reference types that match. `leads_to` lists the possible target types,
+    and `components` are the parts of a composite.
+    """
 
     name: str
     type: str
@@ -59,13 +63,13 @@ class Parameter:
 
 
 def parameters(resource_type: str) -> Mapping[str, Parameter]:
-    """Those of a type by name, with those that all types have."""
+    """Return a type's search parameters by name, including the common ones."""
     table = _table()
     return table.get(resource_type, table[COMMON])
 
 
 def types() -> tuple[str, ...]:
-    """The types that have parameters of their own."""
+    """Return the resource types that define their own search parameters."""
     return tuple(name for name in _table() if name != COMMON)
 
 
@@ -137,7 +141,7 @@ def _leads_to(paths: Iterable[Path], kind: str) -> frozenset[str]:
 
 
 def _element(steps: tuple[Step, ...], kind: str) -> definitions.ElementDefinition | None:
-    """What HL7 defines where a path from a resource ends; None for one from within a composite."""
+    """Return the definition of the element at a path, or None if the path is relative to a composite."""
     for step in steps:
         element = definitions.types()[kind].members.get(step.name)
         if element is None:

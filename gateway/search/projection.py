@@ -1,6 +1,4 @@
-"""How much of a resource is shown: all, what HL7 counts as its summary, its text, or elements that the asker names.
-
-What a type cannot do without is always there, and a tag says that the rest is left out.
+"""Apply `_summary` and `_elements` to resources, and tag the results as SUBSETTED.
 
 Source: FHIR R4 search.html#_summary, search.html#_elements.
 """
@@ -25,15 +23,17 @@ _ALWAYS: Final = frozenset({"resourceType", "id", "meta"})
 
 
 def is_whole(query: Query, resource_type: str) -> bool:
-    """Whether resources of a type are shown as they are. What is included has other elements than those that a query
-    names, and of a type that FHIR does not know nobody can tell its parts."""
+    """Return whether this type is returned in full.
+
+    `_elements` skips included types, and unknown types are never cut.
+    """
     if resource_type not in definitions.resource_types():
         return True
     return query.summary == "false" and (not query.elements or resource_type != query.type)
 
 
 def shown(resource: Mapping[str, Any], query: Query) -> dict[str, Any]:
-    """The part of a resource that a query asks for."""
+    """Return the subset of a resource that the query requests."""
     kind = resource["resourceType"]
     if query.elements:
         part = _named(resource, kind, query.elements)
@@ -49,7 +49,7 @@ def shown(resource: Mapping[str, Any], query: Query) -> dict[str, Any]:
 
 
 def _named(resource: Mapping[str, Any], kind: str, names: Collection[str]) -> dict[str, Any]:
-    """These elements, by their names without a choice's type, and those that must be there."""
+    """Return the named elements and the mandatory ones. A choice element is named without its type suffix."""
     known = definitions.types()[kind]
     wanted = {*_ALWAYS, *(name for group in known.required for name in group)}
     return {
@@ -78,7 +78,7 @@ def _summary(value: Mapping[str, Any], kind: str, above: str, summary: Collectio
 
 
 def _within(value: Any, kind: str, above: str, summary: Collection[str]) -> Any:
-    """An element with elements of its own, of which some belong to the summary."""
+    """Reduce a backbone element to its summary children."""
     if isinstance(value, list):
         return [_within(one, kind, above, summary) for one in value]
     return _summary(value, kind, above, summary) if isinstance(value, Mapping) else value

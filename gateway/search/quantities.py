@@ -1,7 +1,7 @@
-"""Numbers and quantities: a value as exact as it was written, and for a quantity its unit.
+"""Number and quantity search, which respects the written precision.
 
-`5.40` is what rounds to it, from 5.395 to 5.405; with a prefix such as `lt`, it is exactly 5.4. A measured value such
-as `<5` may be anything below. Units are compared as codes, and not converted.
+`5.40` matches 5.395 to 5.405, but is exactly 5.4 with a prefix such as `lt`. A measured `<5` covers all lower
+values. Units are compared as codes and never converted.
 
 Source: FHIR R4 search.html#number, search.html#quantity.
 """
@@ -22,8 +22,7 @@ _BELOW: Final = ("<", "<=")
 
 
 class Amount(NamedTuple):
-    """From `low` to `high`, both in it, and the same for a plain value. `unit` is as people read it, `code` as its
-    system has it."""
+    """An inclusive range, with `low` equal to `high` for a plain value. `unit` is the display text of `code`."""
 
     low: Decimal
     high: Decimal
@@ -33,7 +32,7 @@ class Amount(NamedTuple):
 
 
 def read(value: Any, data_type: str) -> Iterator[Amount]:
-    """The amount of an element; none of a quantity without a value."""
+    """Yield an element's amount, or nothing if it has no value."""
     if data_type == "Range":
         yield from _between(value)
     elif data_type == "Money":
@@ -75,15 +74,15 @@ def _decimal(value: Any) -> Decimal:
 
 
 def wanted_number(text: str) -> Wanted:
-    """A number with its prefix. Raises Refused."""
+    """Parse a number search value with its prefix. Raises Refused `search.bad_value`."""
     return Wanted(_test(text, text))
 
 
 def wanted(text: str) -> Wanted:
-    """`5.4`, `5.4|system|code` or `5.4||unit`, with a prefix. Raises Refused."""
+    """Parse `5.4`, `5.4|system|code` or `5.4||unit`, with a prefix. Raises Refused `search.bad_value`."""
     number, *unit = (plain(part) for part in split(text, "|"))
     if len(unit) not in (0, 2):
-        raise bad_value(text, "is no quantity: write 5.4, 5.4|system|code or 5.4||unit")
+        raise bad_value(text, "is not a quantity: write 5.4, 5.4|system|code or 5.4||unit")
     test = _test(number, text)
     system, code = unit or ("", "")
     if not system and not code:
@@ -100,7 +99,7 @@ def _test(written: str, text: str) -> Callable[[Amount], bool]:
     except InvalidOperation:
         number = Decimal("NaN")
     if not number.is_finite() or abs(number.adjusted()) > EXPONENT_MAX:
-        raise bad_value(text, "has no number")
+        raise bad_value(text, "does not contain a valid number")
     exponent = number.as_tuple().exponent
     half = Decimal(5).scaleb(int(exponent) - 1)
     if prefix == "ap":

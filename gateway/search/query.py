@@ -1,7 +1,7 @@
-"""A query: which resources are asked for, and how the answer is to look.
+"""Parse FHIR search parameters into a query.
 
-What cannot be obeyed is refused, since an answer to another question would mislead: a parameter or modifier that is
-unknown, unless the asker wants such ones ignored, and a value that cannot be meant.
+Invalid values are rejected, because ignoring them would give misleading results. So are unknown parameters and
+modifiers, unless the client requests lenient handling.
 
 Source: FHIR R4 search.html.
 """
@@ -19,25 +19,24 @@ from consilium.gateway.search.wanting import Wanted, bad_value, split
 from consilium.ledger.errors import Refused
 
 QUERY_BYTES_MAX: Final = 5_000
-"""Names and values together. A cursor carries them in an address."""
+"""The maximum size of all names and values, which must fit into a cursor URL."""
 PARAMETERS_MAX: Final = 40
 VALUES_MAX: Final = 200
-"""Values of all parameters together, each between commas."""
+"""The maximum number of comma-separated values across all parameters."""
 COUNT_DEFAULT: Final = 50
 COUNT_MAX: Final = 1_000
 
 SUMMARIES: Final = ("true", "text", "data", "count", "false")
 TOTALS: Final = ("none", "estimate", "accurate")
 IGNORED: Final = frozenset({"_format", "_pretty"})
-"""They are for who writes the answer."""
+"""Parameters that affect only the response's encoding."""
 _IDENTITY: Final = re.compile(r"[0-9a-f]{32}")
 _BOOLEANS: Final = {"true": True, "false": False}
 
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """Resources that have one of these values, or none of them where `negated`. `aspect` is what of an element
-    counts."""
+    """Matches resources with any of the values, or with none if `negated`. `aspect` selects the part to compare."""
 
     parameter: Parameter
     wanted: tuple[Wanted, ...]
@@ -46,13 +45,13 @@ class Comparison:
 
     @property
     def is_look_up(self) -> bool:
-        """Whether an index knows at once who meets it."""
+        """Whether the inverted index can answer this criterion."""
         return not self.negated and all(one.exact is not None for one in self.wanted)
 
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """Resources without any value for a parameter, or with one."""
+    """The `:missing` criterion."""
 
     parameter: Parameter
     is_missing: bool
@@ -60,7 +59,7 @@ class Missing:
 
 @dataclass(frozen=True, slots=True)
 class Chained:
-    """Resources that refer to one that meets a criterion, which each type has of its own."""
+    """A chained criterion. `there` holds the criterion to apply to each target type."""
 
     parameter: Parameter
     there: Mapping[str, Criterion]
@@ -68,7 +67,7 @@ class Chained:
 
 @dataclass(frozen=True, slots=True)
 class ReferredTo:
-    """Resources to which one of `type` refers that meets a criterion (`_has`)."""
+    """A reverse chain (`_has`): matches resources referenced by a resource of `type` that meets `there`."""
 
     type: str
     parameter: Parameter
@@ -80,8 +79,7 @@ Criterion = Comparison | Missing | Chained | ReferredTo
 
 @dataclass(frozen=True, slots=True)
 class Including:
-    """What to send along: where references of `type` lead (`_include`), or what refers to a match (`_revinclude`).
-    No parameters means all; `again` goes on from what was found."""
+    """An `_include`, or a `_revinclude` if `reverse` is set. `again` means `:iterate`."""
 
     type: str
     parameters: tuple[Parameter, ...]
@@ -100,7 +98,7 @@ class SortKey:
 
 @dataclass(slots=True)
 class Query:
-    """`given` are the names and values that it was read from, but for `ignored` ones."""
+    """A parsed search. `given` holds the original parameters, except for the `ignored` ones."""
 
     type: str
     given: list[tuple[str, str]] = field(default_factory=list)
@@ -115,7 +113,7 @@ class Query:
 
 
 class UnknownTo(Refused):
-    """What a query may have ignored."""
+    """An unknown parameter or modifier, which lenient handling ignores."""
 
 
 def parse(
@@ -126,8 +124,7 @@ def parse(
     now_ms: int = 0,
     lenient: bool = False,
 ) -> Query:
-    """The query of names and values, decoded as an address has them. `base` is the endpoint's address; `lenient`
-    ignores what is unknown. Raises Refused `search.…`."""
+    """Parse URL-decoded search parameters. `base` is the endpoint's URL. Raises Refused `search.*`."""
     _require_bounds(given)
     reader = _Reader(base, now_ms)
     query = Query(resource_type)
@@ -173,14 +170,14 @@ def _read(reader: _Reader, query: Query, name: str, value: str) -> None:
 
 
 class _Reader:
-    """Reads criteria; knows where the endpoint is, and the time."""
+    """Parses search criteria, given the endpoint's base URL and the current time."""
 
     def __init__(self, base: str, now_ms: int) -> None:
         self._base = base
         self._now = now_ms * 1_000
 
     def criterion(self, kind: str, name: str, value: str, *, chained: bool = False) -> Criterion:
-        """What one name and its values ask of resources of a type. Raises Refused."""
+        """Parse one parameter of a resource type into a criterion. Raises Refused `search.*`."""
         if name.startswith("_has:"):
             self._require_first(name, chained)
             return self._referred_to(kind, name, value)
@@ -200,12 +197,12 @@ class _Reader:
         if chained:
             raise Refused(
                 "search.over_limit",
-                f"{name[:60]}: a search follows one reference, and not a second from there",
+                f"{name[:60]}: a chain may follow only one reference",
             )
 
     def _chained(self, parameter: Parameter, kind: str, rest: str, value: str) -> Criterion:
         if parameter.type != "reference":
-            raise _unknown(f"{parameter.name} is no reference, so nothing can follow it")
+            raise _unknown(f"{parameter.name} is not a reference, so it cannot be chained")
         there: dict[str, Criterion] = {}
         refusal: Refused | None = None
         for target in sorted(parameter.leads_to & ({kind} if kind else set(types()))):
@@ -214,7 +211,7 @@ class _Reader:
             except UnknownTo as unknown:
                 refusal = unknown
         if not there:
-            raise refusal or _unknown(f"{parameter.name} leads to no {kind}")
+            raise refusal or _unknown(f"{parameter.name} cannot refer to {kind}")
         return Chained(parameter, there)
 
     def _referred_to(self, kind: str, name: str, value: str) -> Criterion:
@@ -224,7 +221,7 @@ class _Reader:
         _, source, reference, rest = parts
         parameter = parameter_of(source, reference)
         if kind not in parameter.leads_to:
-            raise _unknown(f"{reference} of {source} leads to no {kind}")
+            raise _unknown(f"{reference} of {source} cannot refer to {kind}")
         return ReferredTo(source, parameter, self.criterion(source, rest, value, chained=True))
 
     def _comparison(self, parameter: Parameter, modifier: str, values: Sequence[str]) -> Comparison:
@@ -234,7 +231,9 @@ class _Reader:
             )
         known = _MODIFIERS.get((parameter.type, modifier))
         if known is None:
-            raise UnknownTo("search.unsupported", f"{parameter.name} has no modifier :{modifier[:40]} here")
+            raise UnknownTo(
+                "search.unsupported", f"{parameter.name} does not support the modifier :{modifier[:40]}"
+            )
         wanted = tuple(self._wanted(parameter, known.wanted, one) for one in values)
         return Comparison(parameter, wanted, known.aspect, known.negated)
 
@@ -262,7 +261,7 @@ class _Reader:
     def _composite(self, parameter: Parameter, value: str) -> Wanted:
         parts = split(value, "$")
         if len(parts) != len(parameter.components):
-            raise bad_value(value, f"has not {len(parameter.components)} parts with $ between")
+            raise bad_value(value, f"must have {len(parameter.components)} parts separated by $")
         wanted = [
             self._wanted(component, None, part)
             for component, part in zip(parameter.components, parts, strict=True)
@@ -297,7 +296,7 @@ _MODIFIERS: Final[Mapping[tuple[str, str], _Modifier]] = {
 
 
 def parameter_of(kind: str, name: str) -> Parameter:
-    """A parameter of a type of resource. Raises Refused `search.unknown_parameter`."""
+    """Return a resource type's search parameter. Raises Refused `search.unknown_parameter`."""
     found = parameters(kind).get(name)
     if found is None:
         raise _unknown(f"{kind[:40]} has no search parameter {name[:60]}")
@@ -316,7 +315,7 @@ def _sort(query: Query, name: str, value: str) -> None:
 
 def _count(query: Query, name: str, value: str) -> None:
     if not (value.isascii() and value.isdecimal()):
-        raise bad_value(value, "is no number of resources")
+        raise bad_value(value, "is not a valid count")
     query.count = min(int(value[:10]), COUNT_MAX)
     if query.count == 0:
         query.summary = "count"
@@ -324,7 +323,7 @@ def _count(query: Query, name: str, value: str) -> None:
 
 def _chosen(name: str, value: str, among: Iterable[str]) -> str:
     if value not in among:
-        raise bad_value(value, f"is no {name}: write one of {', '.join(among)}")
+        raise bad_value(value, f"is not valid for {name}: write one of {', '.join(among)}")
     return value
 
 
@@ -354,7 +353,7 @@ def _including(query: Query, name: str, value: str) -> None:
     else:
         found = (parameter_of(kind, parameter),)
     if any(one.type != "reference" for one in found):
-        raise bad_value(value, "is no reference")
+        raise bad_value(value, "is not a reference parameter")
     query.including.append(Including(kind, found, target, reverse, again))
 
 
@@ -370,7 +369,7 @@ _SHAPES: Final[Mapping[str, Callable[[Query, str, str], None]]] = {
 
 
 def types_of(query: Query) -> set[str]:
-    """The types of which an answer tells something: the one searched, and those that chains look at."""
+    """Return the resource types that the results can reveal: the searched type and those used in chains."""
     found = {query.type}
     for one in query.criteria:
         if isinstance(one, Chained):
@@ -381,8 +380,11 @@ def types_of(query: Query) -> set[str]:
 
 
 def patients_of(query: Query) -> list[bytes]:
-    """The ledger's ids of the patients whom a query names, each once. Raises Refused `gateway.denied` for what can be
-    no patient's: to an asker, a patient who does not exist is one who may not be read."""
+    """Return the distinct ledger ids of the patients that a query specifies.
+
+    Raises:
+        Refused: `gateway.denied` for a malformed id. A missing patient must look the same as a denied one.
+    """
     for one in query.criteria:
         if isinstance(one, Comparison) and one.aspect == index.PLAIN and not one.negated:
             keys = [wanted.exact for wanted in one.wanted if isinstance(wanted.exact, tuple)]

@@ -1,4 +1,4 @@
-"""References: to a resource of the chart by type and id, elsewhere by an address.
+"""Reference search: by type and id within the chart, and by URL for external resources.
 
 Source: FHIR R4 search.html#reference, references.html#literal.
 """
@@ -12,7 +12,7 @@ from typing import Any, Final
 from consilium.gateway.search.wanting import Wanted, bad_value, equal_to, plain
 
 Key = tuple[str, str]
-"""Type and id; the type is empty where a query names none, and `*` before a whole address."""
+"""A type and id. The type is empty for a bare id, and `*` for an absolute URL."""
 
 ADDRESS: Final = "*"
 _LITERAL: Final = re.compile(
@@ -22,7 +22,7 @@ _ID: Final = re.compile(r"[A-Za-z0-9.-]{1,64}")
 
 
 def read(value: Any, data_type: str, targets: Collection[str] = ()) -> Iterator[Key]:
-    """The keys of an element. Where there are `targets`, only references to these types count."""
+    """Yield an element's index keys. If `targets` is given, only references to those types count."""
     written = value.get("reference") if data_type == "Reference" else value
     if not isinstance(written, str):
         return
@@ -40,13 +40,12 @@ def read(value: Any, data_type: str, targets: Collection[str] = ()) -> Iterator[
 
 
 def wanted(text: str, base: str, target: str = "") -> Wanted:
-    """`Patient/1`, `1` or an address; below `base`, the address of a resource here. `target` is the type that a
-    modifier names. Raises Refused."""
+    """Parse `Patient/1`, `1` or a URL. URLs under `base` are local. `target` is the type modifier. Raises Refused."""
     written = plain(text).removeprefix(f"{base}/")
     found = _LITERAL.fullmatch(written)
     if found and not found["server"]:
         if target and found["type"] != target:
-            raise bad_value(text, f"is no {target}")
+            raise bad_value(text, f"is not a reference to {target}")
         return equal_to((found["type"], found["id"]))
     if _ID.fullmatch(written):
         return equal_to((target, written))

@@ -1,7 +1,7 @@
-"""Searches over HTTP: `GET [type]?…`, `POST [type]/_search`, and `GET Patient/[id]/[type]?…`.
+"""Search routes: `GET [type]?…`, `POST [type]/_search` and `GET Patient/[id]/[type]?…`.
 
-A search looks into the charts of the patients whom it names. Without one, it looks into that of the launch, or into
-those that the asker has open.
+A search covers the patients that it specifies. Otherwise it covers the launch patient, or the requester's open
+charts.
 
 Source: FHIR R4 http.html#search, search.html#errors (`Prefer: handling`).
 """
@@ -32,12 +32,12 @@ from consilium.ledger.errors import Refused
 
 FORM: Final = "application/x-www-form-urlencoded"
 CHARSETS: Final = {"utf-8": "utf-8", "us-ascii": "utf-8", "iso-8859-1": "latin-1"}
-"""Of forms: what a client may name, and how its escapes are read."""
+"""Maps each accepted form charset to the codec that decodes it."""
 KEY_BYTES: Final = 32
 
 
 def _referring(name: str) -> list[str]:
-    """The parameters of all types that lead to a type."""
+    """Return the search parameters, of any type, that can reference this type."""
     return [
         f"{kind}:{one.name}" for kind in types() for one in parameters(kind).values() if name in one.leads_to
     ]
@@ -64,7 +64,7 @@ def routes(
     *,
     only: str | None = None,
 ) -> list[web.RouteDef]:
-    """See the module. `only` is the one type that these `charts` have."""
+    """Return the search routes, restricted to one resource type if `only` is given."""
     searcher = _Searcher(askers, charts)
     kind = TYPE if only is None else f"{{type:{only}}}"
     return [
@@ -111,14 +111,15 @@ class _Searcher:
         return await answer(request, bundle_of(page, base, address, cursor))
 
     def _after(self, kind: str, given: Sequence[tuple[str, str]], mark: bytes) -> Place | None:
-        """Where the page begins, if the request has a cursor; it stands alone."""
+        """Return the position in the request's cursor, or None. A cursor cannot be combined with search parameters."""
         cursors = [value for name, value in given if name == CURSOR]
         if not cursors:
             return None
         place = self._cursors.read(cursors[0], mark)
         if place.type != kind or any(name not in {CURSOR, *IGNORED} for name, _ in given):
             raise Refused(
-                "search.bad_cursor", f"{CURSOR} goes with the address that it came with, and nothing else"
+                "search.bad_cursor",
+                f"use {CURSOR} only in the paging link that it came in, without other parameters",
             )
         return place
 
@@ -135,8 +136,11 @@ class _Searcher:
 
 
 async def _form(request: web.Request) -> list[tuple[str, str]]:
-    """The names and values in a body. What cannot be read is refused: without it, the search would be another one.
-    Raises Refused `gateway.unsupported_media`, `search.over_limit`."""
+    """Parse a form body. An unreadable one is an error, because ignoring it would change the search.
+
+    Raises:
+        Refused: `gateway.unsupported_media` or `search.over_limit`.
+    """
     if not request.body_exists:
         return []
     charset = CHARSETS.get((request.charset or "utf-8").lower())
@@ -153,6 +157,6 @@ async def _form(request: web.Request) -> list[tuple[str, str]]:
 
 
 def _mark(asker: Asker) -> bytes:
-    """Whose a cursor is."""
+    """Return the bytes that bind a cursor to its requester."""
     identity, purpose, application = asker.whose
     return b"\0".join((identity, purpose.encode(), application or b""))

@@ -1,6 +1,7 @@
-"""The order of an answer: as asked for, else the order of recording.
+"""Sort search results by `_sort`, or else in recording order.
 
-What has no value comes last, upwards and downwards. Of several values, the one counts that comes first.
+Resources without a value come last in both directions. A resource with several values sorts by the first in sort
+order.
 
 Source: FHIR R4 search.html#_sort.
 """
@@ -26,8 +27,7 @@ _COMPARABLE: Final[Mapping[str, Callable[[Sequence[Any]], list[Any]]]] = {
 
 
 def in_order(indexes: Sequence[TypeIndex], places: Sequence[int], keys: Sequence[SortKey]) -> Sequence[int]:
-    """The places, sorted by the keys, of which the first counts most. A place counts the entries of all indexes, one
-    after the other."""
+    """Sort positions by the keys, most significant first. Positions refer to the concatenation of all indexes."""
     ordered = places
     for key in reversed(keys):
         first = [one for index in indexes for one in _firsts(index, key)]
@@ -38,7 +38,7 @@ def in_order(indexes: Sequence[TypeIndex], places: Sequence[int], keys: Sequence
 
 
 def _firsts(index: TypeIndex, key: SortKey) -> Sequence[Any]:
-    """For each entry, the value that decides where it stands; None without one."""
+    """Return each entry's sort value, or None if it has none."""
     comparable = _COMPARABLE[key.parameter.type]
     extreme = max if key.descending else min
     return index.kept(

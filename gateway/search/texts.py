@@ -1,4 +1,4 @@
-"""Text as people search it: from its start, whatever its case and accents.
+"""String and URI search. Strings match by prefix, ignoring case and accents.
 
 Source: FHIR R4 search.html#string.
 """
@@ -30,11 +30,11 @@ _WHOLE_LETTERS: Final = str.maketrans(
         "ı": "i",
     }
 )
-"""Letters that Unicode does not take apart into one without its stroke."""
+"""Letters that Unicode normalisation does not decompose."""
 
 
 def read(value: Any, data_type: str) -> Iterator[str]:
-    """The texts of an element, as they are written."""
+    """Yield an element's strings unchanged."""
     if data_type not in _PARTS:
         yield value
         return
@@ -44,35 +44,35 @@ def read(value: Any, data_type: str) -> Iterator[str]:
 
 
 def folded(text: str) -> str:
-    """Without case, accents, and white space that means nothing."""
+    """Normalise a string's case, accents and whitespace."""
     apart = unicodedata.normalize("NFKD", text.translate(_WHOLE_LETTERS).casefold())
     return " ".join("".join(one for one in apart if not unicodedata.combining(one)).split())
 
 
 def starting(text: str) -> Wanted:
-    """What begins like this. Of folded text."""
+    """Match normalised strings that start with this text."""
     start = folded(plain(text))
     return Wanted(lambda one: one.startswith(start))
 
 
 def containing(text: str) -> Wanted:
-    """What has this anywhere. Of folded text."""
+    """Match normalised strings that contain this text."""
     part = folded(plain(text))
     return Wanted(lambda one: part in one)
 
 
 def exactly(text: str) -> Wanted:
-    """What is written like this."""
+    """Match strings that equal this text exactly."""
     return equal_to(plain(text))
 
 
 def below(text: str) -> Wanted:
-    """Addresses that begin with this one, as parts of what it names."""
+    """Match this URI and the URIs below it (`:below`)."""
     start = plain(text)
     return Wanted(lambda one: one == start or one.startswith(start.rstrip("/") + "/"))
 
 
 def above(text: str) -> Wanted:
-    """Addresses of which this one is a part."""
+    """Match this URI and its ancestors (`:above`)."""
     whole = plain(text)
     return Wanted(lambda one: whole == one or whole.startswith(one.rstrip("/") + "/"))

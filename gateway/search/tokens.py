@@ -1,7 +1,7 @@
-"""Codes, identifiers and the like: a system and a code, of which a query names both or one.
+"""Token search for codes and identifiers, by system, code or both.
 
-One code is several keys, one for each way in which a query may name it. So a search is a look-up. Upper and lower
-case are the same, as HL7 advises where it is not known whether a system tells them apart; ids are taken as they are.
+Each code is indexed under every form that a query can use, so a search is a lookup. Matching ignores case, as HL7
+advises if a system's case sensitivity is unknown. Resource ids are case-sensitive.
 
 Source: FHIR R4 search.html#token.
 """
@@ -14,7 +14,7 @@ from typing import Any, Final
 from consilium.gateway.search.wanting import Wanted, bad_value, equal_to, plain, split
 
 Key = tuple[str | None, str | None]
-"""System and code; None for one that the query leaves open, an empty system where there must be none."""
+"""A system and code. None matches anything, and an empty system matches only codes without one."""
 
 _MEMBERS: Final[Mapping[str, tuple[str | None, str]]] = {
     "Coding": ("system", "code"),
@@ -24,7 +24,7 @@ _MEMBERS: Final[Mapping[str, tuple[str | None, str]]] = {
 
 
 def read(value: Any, data_type: str, systems: Iterable[str] = ()) -> Iterator[Key]:
-    """The keys of an element. `systems` are those that its definition implies."""
+    """Yield an element's index keys. `systems` are the code systems that its binding implies."""
     if data_type == "CodeableConcept":
         for coding in value.get("coding", ()):
             yield from read(coding, "Coding")
@@ -53,7 +53,7 @@ def _keys(system: str, code: str | None) -> Iterator[Key]:
 
 
 def texts(value: Any, data_type: str) -> Iterator[str]:
-    """What people read beside a code, for `:text`."""
+    """Yield a code's display texts, for `:text`."""
     if data_type == "CodeableConcept":
         yield from (value[name] for name in ("text",) if name in value)
         for coding in value.get("coding", ()):
@@ -65,9 +65,9 @@ def texts(value: Any, data_type: str) -> Iterator[str]:
 
 
 def wanted(text: str, *, exact_case: bool = False) -> Wanted:
-    """`code`, `system|code`, `|code` or `system|`. Raises Refused."""
+    """Parse `code`, `system|code`, `|code` or `system|`. Raises Refused `search.bad_value`."""
     parts = [plain(part) for part in split(text, "|")]
     if len(parts) > 2 or not any(parts):
-        raise bad_value(text, "is no token: write code, system|code, |code or system|")
+        raise bad_value(text, "is not a token: write code, system|code, |code or system|")
     code = parts[-1] if exact_case else parts[-1].casefold()
     return equal_to((parts[0] if len(parts) == 2 else None, code or None))

@@ -1,4 +1,4 @@
-"""One value that a query wants, and how values are written: prefixes, separators, escapes.
+"""Search value predicates, and the syntax of prefixes, separators and escapes.
 
 Source: FHIR R4 search.html#escaping, search.html#prefix.
 """
@@ -20,20 +20,19 @@ _ESCAPED: Final = re.compile(r"\\([\\,$|])")
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """`holds` says whether one value of a resource is meant. Where that is equality, `exact` is what it equals, and
-    can be looked up."""
+    """A predicate on a resource's values. For an equality test, `exact` is the key to look up in the index."""
 
     holds: Callable[[Any], bool]
     exact: Hashable | None = None
 
 
 def equal_to(value: Hashable) -> Wanted:
-    """What is this value."""
+    """Return a predicate that tests equality with a value."""
     return Wanted(lambda one: one == value, value)
 
 
 def split(text: str, separator: str) -> list[str]:
-    """The parts between separators that no backslash escapes, escapes kept."""
+    """Split at unescaped separators, keeping the escapes."""
     parts = [""]
     for piece in _PIECES.findall(text):
         if piece == separator:
@@ -44,15 +43,15 @@ def split(text: str, separator: str) -> list[str]:
 
 
 def plain(text: str) -> str:
-    """Without the backslashes that escape."""
+    """Remove backslash escapes."""
     return _ESCAPED.sub(r"\1", text)
 
 
 def split_prefix(text: str) -> tuple[str, str]:
-    """`ge2024` as `ge` and `2024`; without a prefix, equality is meant."""
+    """Split `ge2024` into `ge` and `2024`. The default prefix is `eq`."""
     return (text[:2], text[2:]) if text[:2] in PREFIXES else ("eq", text)
 
 
 def bad_value(text: str, reason: str) -> Refused:
-    """The refusal of a value that cannot be meant."""
+    """Return the `search.bad_value` error for an invalid value."""
     return Refused("search.bad_value", f"{text[:_TOLD_CHARS_MAX]!r} {reason}")

@@ -1,4 +1,4 @@
-"""An application proves itself by what it signs: with the algorithms that SMART names, for minutes, and once.
+"""Authenticate clients by short-lived, single-use JWT assertions.
 
 Source: SMART App Launch 2.2.0, client-confidential-asymmetric.html; RFC 7523.
 """
@@ -29,7 +29,7 @@ ALGORITHMS: Final = ("RS384", "ES384")
 
 
 class Assertion(JWTBearerClientAssertion):
-    """See the module."""
+    """The `private_key_jwt` client authentication method, restricted as SMART requires."""
 
     CLIENT_AUTH_METHOD = KEY_METHOD
 
@@ -41,7 +41,7 @@ class Assertion(JWTBearerClientAssertion):
     def __call__(
         self, query_client: Callable[[str], KnownClient | None], request: Request
     ) -> KnownClient | None:
-        """See the class."""
+        """Return the client that signed the request's assertion. Raises InvalidClientError."""
         self._keys = request.keys
         try:
             found: KnownClient | None = super().__call__(query_client, request)
@@ -50,13 +50,13 @@ class Assertion(JWTBearerClientAssertion):
         return found
 
     def resolve_client_public_key(self, client: KnownClient) -> KeySet:
-        """They were fetched before."""
+        """Return the client's keys, which were fetched before Authlib was called."""
         if self._keys is None:
             raise InvalidClientError("The application is registered without a key.")
         return self._keys
 
     def process_assertion_claims(self, assertion: str, resolve_key: KeySet) -> Any:
-        """With the algorithms that SMART names, and no other."""
+        """Verify the assertion with RS384 or ES384 and return its claims."""
         try:
             token = jwt.decode(assertion, resolve_key, algorithms=ALGORITHMS)
         except (JoseError, ValueError, TypeError) as error:
@@ -66,14 +66,14 @@ class Assertion(JWTBearerClientAssertion):
         return token.claims
 
     def get_audiences(self) -> list[str]:
-        """See Place."""
+        """Return the accepted values of `aud`."""
         return self._place.audiences
 
     def validate_jti(self, claims: Mapping[str, Any], jti: Any) -> bool:
-        """Good once, and not for long."""
+        """Check the assertion's lifetime, and return whether its `jti` is unused."""
         if not isinstance(jti, str) or not 0 < len(jti) <= JTI_CHARS_MAX:
-            raise InvalidClientError(f"The claim jti has 1 to {JTI_CHARS_MAX} characters.")
+            raise InvalidClientError(f"The claim jti must have 1 to {JTI_CHARS_MAX} characters.")
         if claims["exp"] > wall_s() + ASSERTION_S_MAX + LEEWAY_S:
-            raise InvalidClientError(f"An assertion ends within {ASSERTION_S_MAX} seconds.")
+            raise InvalidClientError(f"An assertion must expire within {ASSERTION_S_MAX} seconds.")
         until_ms = int((claims["exp"] + LEEWAY_S + 1) * 1_000)
         return self._store.see(claims["iss"], jti, until_ms)

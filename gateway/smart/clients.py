@@ -1,8 +1,8 @@
-"""The applications that an operator registered: who they are, where their people come back to, what they may ask for.
+"""The registry of SMART applications: their ids, redirect URIs, keys and allowed scopes.
 
-They stand in one file of the node's folder. It has public keys and no secret, and is read again when it has changed.
-An application is `public` (it runs in a browser or on a phone, and can keep no key) or proves itself by a key of its
-own; who has no person in front of it is a service, and somebody of the institution answers for what it reads.
+The registry is one file, which holds no secrets and is reloaded when it changes. A client is either public (a
+browser or phone app) or authenticates with its own key. A backend service has no user, and reads in the name of a
+responsible practitioner.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ PORTAL_SCOPE: Final = "openid fhirUser online_access user/*.cruds"
 SERVICE_SCOPE: Final = "system/*.rs"
 
 PORTAL: Final = "consilium-portal"
-"""The id of the node's own pages: the endpoint knows them by itself."""
+"""The client id of the node's portal, which is registered automatically."""
 PORTAL_PURPOSES: Final = (TREATMENT, "HPAYMT", "HRESCH")
 
 KEY_METHOD: Final = "private_key_jwt"
@@ -55,10 +55,13 @@ Addresses = Annotated[tuple[Address, ...], Meta(max_length=ADDRESSES_MAX)]
 class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A registered application.
 
-    `redirects` are the addresses to which people come back, character by character. Its keys are `jwks`, or what is
-    found at `jwks_url`; who has neither is public. A service has no person in front of it: `answers` is the
-    practitioner (an id in hexadecimal) in whose name it reads. `application` is its identity on the ledger, where it
-    has one. `starts` may open others for a patient, as an EHR does; `checks` may ask what anybody's token is worth.
+    Attributes:
+        redirects: The redirect URIs, which must match exactly.
+        jwks: The public keys, unless `jwks_url` is given. A client with neither is public.
+        answers: For a backend service, the hexadecimal id of the responsible practitioner.
+        application: The application's ledger identity, if it has one.
+        starts: Whether it may launch other applications for a patient, as an EHR does.
+        checks: Whether it may introspect other clients' tokens.
     """
 
     id: Annotated[str, Meta(pattern=f"^{_ID.pattern}$")]
@@ -76,12 +79,12 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
 
     @property
     def is_public(self) -> bool:
-        """Whether it can keep no key."""
+        """Whether the client has no key."""
         return self.jwks is None and not self.jwks_url
 
     @property
     def is_service(self) -> bool:
-        """Whether it asks by itself."""
+        """Whether the client is a backend service without a user."""
         return bool(self.answers)
 
 
@@ -90,8 +93,10 @@ class _File(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Clients:
-    """The file, and the node's own pages at `pages`. Methods read it when it has changed, and raise Refused
-    `config.*`."""
+    """The client registry, including the portal at `pages`.
+
+    Methods reload a changed file, and raise Refused `config.*`.
+    """
 
     def __init__(self, folder: Path, pages: Sequence[str] = ()) -> None:
         self.path: Final = folder / CLIENTS_FILE
@@ -100,7 +105,7 @@ class Clients:
         self._read: tuple[tuple[int, int, int], dict[str, Client]] | None = None
 
     def all(self) -> dict[str, Client]:
-        """By their ids."""
+        """Return all clients by id."""
         try:
             found = self.path.stat()
         except FileNotFoundError:
@@ -111,7 +116,7 @@ class Clients:
         return self._read[1]
 
     def find(self, identifier: str) -> Client | None:
-        """The client of an id."""
+        """Return a client by id, or None."""
         return self.all().get(identifier)
 
     def add(self, client: Client) -> None:
@@ -123,11 +128,11 @@ class Clients:
             if client.id == PORTAL or any(one.id == client.id for one in known):
                 raise Refused("smart.client_exists", client.id)
             if len(known) == CLIENTS_MAX:
-                raise Refused("smart.bad_client", f"at most {CLIENTS_MAX} applications are registered")
+                raise Refused("smart.bad_client", f"at most {CLIENTS_MAX} applications can be registered")
             self._save([*known, client])
 
     def remove(self, identifier: str) -> None:
-        """Its tokens are worth nothing from then on. Raises Refused `smart.unknown_client`."""
+        """Unregister an application, which invalidates its tokens. Raises Refused `smart.unknown_client`."""
         if not self.path.exists():
             raise Refused("smart.unknown_client", identifier)
         with alone(self.path.parent):
@@ -152,15 +157,14 @@ class Clients:
 
 
 class Origins:
-    """The web origins of registered applications, as browsers name them, and `others`: their pages may call the
-    endpoint."""
+    """The origins that CORS allows: those of registered redirect URIs, and `others`."""
 
     def __init__(self, clients: Clients, others: Sequence[str] = ()) -> None:
         self._clients = clients
         self._others = others
 
     def also(self, others: Sequence[str]) -> Origins:
-        """With others."""
+        """Return a copy that also allows `others`."""
         return Origins(self._clients, others)
 
     def __contains__(self, origin: object) -> bool:
@@ -176,13 +180,13 @@ def _origin(address: str) -> str:
 
 
 def require_sound(client: Client) -> None:
-    """Raises Refused `smart.bad_client` where a registration cannot work, `consent.unknown_purpose`."""
+    """Validate a registration. Raises Refused `smart.bad_client`, `consent.unknown_purpose`."""
     try:
-        msgspec.convert(msgspec.to_builtins(client), Client)  # nothing checks what a program makes
+        msgspec.convert(msgspec.to_builtins(client), Client)  # msgspec checks constraints only on decoding.
     except msgspec.ValidationError as error:
         raise _bad(str(error)) from None
     if not _ID.fullmatch(client.id):
-        raise _bad("an id has 1 to 64 letters, digits, dots, dashes and underscores")
+        raise _bad("a client id must have 1 to 64 letters, digits, dots, dashes or underscores")
     for address in (*client.redirects, client.launch, client.jwks_url):
         if address and not is_safe(address):
             raise _bad(f"{address}: expected https://, or http:// on this computer, without a fragment")
@@ -192,13 +196,15 @@ def require_sound(client: Client) -> None:
         if identity and not re.fullmatch(rf"[0-9a-f]{{{2 * ID_BYTES}}}", identity):
             raise _bad(f"{identity}: expected an id of {2 * ID_BYTES} hexadecimal digits")
     if client.jwks is not None and client.jwks_url:
-        raise _bad("its keys are in a file or at an address, not both")
+        raise _bad("give its keys as a file or as a URL, not both")
     if client.is_service and client.is_public:
-        raise _bad("a service proves itself by a key: give its JWKS")
+        raise _bad("a backend service must authenticate with a key: give its JWKS")
     if client.is_service == bool(client.redirects):
-        raise _bad("an application has an address to come back to, or somebody who answers for it")
+        raise _bad(
+            "an application needs either a redirect URI or, for a backend service, a responsible practitioner"
+        )
     if (client.starts or client.checks) and client.is_public:
-        raise _bad("who opens applications for patients, or checks tokens, proves itself by a key")
+        raise _bad("an application that launches others or introspects tokens must authenticate with a key")
     try:
         scopes.read(client.scope)
     except scopes.BadScope as error:
@@ -206,7 +212,7 @@ def require_sound(client: Client) -> None:
 
 
 def is_safe(address: str) -> bool:
-    """Whether nobody on the way reads what is sent there: HTTPS, or this computer."""
+    """Return whether a URL is well-formed and uses HTTPS, or HTTP on a loopback address."""
     try:
         parts = urlsplit(address)
         host = parts.hostname or ""
@@ -222,7 +228,7 @@ def _bad(why: str) -> Refused:
 
 
 class KnownClient(ClientMixin):
-    """A registration, as Authlib asks for it."""
+    """Adapts a `Client` to Authlib's client interface."""
 
     def __init__(self, client: Client) -> None:
         self.client: Final = client
@@ -230,42 +236,44 @@ class KnownClient(ClientMixin):
         self._allowed = scopes.read(client.scope).asked_by(is_service=client.is_service)
 
     def get_client_id(self) -> str:
-        """See ClientMixin."""
+        """Return the client id."""
         return self.client.id
 
     def get_default_redirect_uri(self) -> str | None:
-        """The only one there is."""
+        """Return the redirect URI if exactly one is registered."""
         return self.client.redirects[0] if len(self.client.redirects) == 1 else None
 
     def get_allowed_scope(self, scope: str | None) -> str:
-        """What is granted of a scope. Raises InvalidScopeError, which names what is not."""
+        """Return the allowed part of the requested scope. Raises InvalidScopeError."""
         try:
             asked = scopes.read(scope or self.client.scope)
             granted = scopes.grant(asked, self._allowed, self.client.purposes)
         except scopes.BadScope as error:
             raise InvalidScopeError(plain(str(error))) from None
         if not granted.rights and not granted.plain:
-            raise InvalidScopeError(plain(f"The application is registered for nothing of: {scope}"))
+            raise InvalidScopeError(
+                plain(f"The application is not registered for any of these scopes: {scope}")
+            )
         return str(granted)
 
     def check_redirect_uri(self, redirect_uri: str) -> bool:
-        """Character by character."""
+        """Return whether the URI exactly matches a registered one."""
         return redirect_uri in self.client.redirects
 
     def check_client_secret(self, client_secret: str) -> bool:
-        """No application has one."""
+        """Return False, because client secrets are not supported."""
         return False
 
     def check_endpoint_auth_method(self, method: str, endpoint: str) -> bool:
-        """A key where it has one."""
+        """Require `private_key_jwt` if the client has keys, and otherwise `none`."""
         return method == (PUBLIC_METHOD if self.client.is_public else KEY_METHOD)
 
     def check_response_type(self, response_type: str) -> bool:
-        """Only codes are given out."""
+        """Allow only the `code` response type, and not for backend services."""
         return response_type == "code" and not self.client.is_service
 
     def check_grant_type(self, grant_type: str) -> bool:
-        """People come with codes, services by themselves."""
+        """Allow client credentials for backend services, and codes and refresh tokens for other clients."""
         if self.client.is_service:
             return grant_type == "client_credentials"
         return grant_type in ("authorization_code", "refresh_token")

@@ -1,7 +1,7 @@
-"""The demo's login: a page that lists the staff, and asks for no password.
+"""A passwordless demo login that lists the staff.
 
-It is for trying things out on one computer. It refuses to run where the endpoint has an address that others reach, and
-answers nobody who comes from elsewhere or under another name (a page of another site that made its name point here).
+It starts only on a loopback address. It also rejects remote clients and other Host names, which prevents DNS
+rebinding.
 """
 
 from __future__ import annotations
@@ -27,28 +27,28 @@ class DemoLogin:
         public = urlsplit(place.fhir).hostname or ""
         for one in (host, public):
             if not is_loopback(one):
-                raise Refused("smart.demo_is_local", f"{one or 'nothing'} is not this computer alone")
+                raise Refused("smart.demo_is_local", f"{one or 'nothing'} is not a loopback address")
         self._place = place
 
     async def address(self, attempt: Attempt) -> str:
-        """See Provider."""
+        """Return the URL of the demo login page."""
         return f"{self._place.issuer}/{PATH}?state={attempt.state}"
 
     async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
-        """See Provider."""
+        """Return the user who was selected on the page."""
         subject = returned.get("subject", "")
         if not subject:
-            raise Refused("smart.login_failed", "nobody was chosen")
+            raise Refused("smart.login_failed", "no user was selected")
         return Who(subject, subject)
 
     async def left(self, token: str) -> Left:
-        """See Provider."""
-        raise Refused("smart.login_failed", "the demo's login tells nobody who has left")
+        """Raise Refused `smart.login_failed`, because the demo has no back-channel logout."""
+        raise Refused("smart.login_failed", "the demo login does not support back-channel logout")
 
 
 def require_here(request: web.Request) -> None:
-    """Raises Refused `smart.demo_is_local`."""
+    """Raise Refused `smart.demo_is_local` unless both the client's address and the Host header are loopback."""
     named = urlsplit(f"//{request.host}").hostname or ""
     for one in (request.remote or "", named):
         if not is_loopback(one):
-            raise Refused("smart.demo_is_local", f"{one or 'nothing'} is not this computer alone")
+            raise Refused("smart.demo_is_local", f"{one or 'nothing'} is not a loopback address")

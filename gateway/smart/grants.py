@@ -1,4 +1,4 @@
-"""For what an application gets tokens: a code, with PKCE and tried once; a refresh token; or a key of its own.
+"""The supported OAuth grants: authorisation code with PKCE, refresh token and client credentials.
 
 Source: SMART App Launch 2.2.0, app-launch.html, backend-services.html; RFC 7636; RFC 9700.
 """
@@ -56,7 +56,7 @@ class CodeGrant(AuthorizationCodeGrant):
         )
 
     def query_authorization_code(self, code: str, client: KnownClient) -> Code | None:
-        """A code is tried once, by whomever. Who brings one again has read somebody else's: what came of it ends."""
+        """Return a code on its first use only. Reuse indicates theft, so it revokes the tokens issued for the code."""
         found: Code | None = self.server.codes.find(code)
         if found is None:
             return None
@@ -68,7 +68,7 @@ class CodeGrant(AuthorizationCodeGrant):
         return found if found.client == client.client_id else None
 
     def delete_authorization_code(self, authorization_code: Code) -> None:
-        """It is kept as one that was tried until it ends."""
+        """Do nothing. A used code is kept until it expires, to detect reuse."""
 
     def authenticate_user(self, authorization_code: Code) -> Login:
         return authorization_code.login
@@ -92,7 +92,7 @@ class RefreshGrant(RefreshTokenGrant):
         return Login(grant.subject, grant.practitioner, grant.until_ms, 0, grant.patient)
 
     def revoke_old_credential(self, refresh_token: KnownToken) -> None:
-        """`save_token` did so in the same step."""
+        """Do nothing. `save_token` has already marked the old token as used."""
 
 
 class ServiceGrant(ClientCredentialsGrant):
@@ -100,7 +100,7 @@ class ServiceGrant(ClientCredentialsGrant):
 
 
 class IdToken(OpenIDCode):
-    """Who logged in, for applications that ask (`openid fhirUser`)."""
+    """Issues ID tokens to applications that request `openid`."""
 
     def __init__(self, place: Place, signing: RSAKey) -> None:
         super().__init__()
@@ -108,7 +108,7 @@ class IdToken(OpenIDCode):
         self._signing = signing
 
     def exists_nonce(self, nonce: str, request: Request) -> bool:
-        """A code is good once, and has one nonce."""
+        """Return False. Each nonce belongs to a single-use code."""
         return False
 
     def get_client_algorithm(self, client: KnownClient) -> str:

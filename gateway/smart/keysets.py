@@ -1,8 +1,7 @@
-"""The public keys by which applications and the hospital's login prove themselves, as JWK sets.
+"""Fetch and cache the JWK sets of applications and the identity provider.
 
-A set at an address is fetched when it is needed, kept for a while, and fetched again when somebody signs with a key
-that it lacks, so that a key can be changed at any time; but not more often than every REFRESH_MIN_S, since anybody can
-name a key that nobody has.
+An unknown key id triggers a refresh, which allows key rotation. Refreshes are limited to one per REFRESH_MIN_S,
+because any caller can send an unknown key id.
 
 Source: RFC 7517.
 """
@@ -29,7 +28,7 @@ ADDRESSES_KEPT_MAX: Final = 1_024
 
 
 class Fetcher:
-    """Reads JSON from the addresses that the operator named."""
+    """Fetches JSON documents and key sets from configured URLs."""
 
     def __init__(self, session: aiohttp.ClientSession) -> None:
         self.session: Final = session
@@ -37,7 +36,7 @@ class Fetcher:
         self._turns: dict[str, asyncio.Lock] = {}
 
     async def json(self, url: str) -> dict[str, Any]:
-        """An object. Raises Refused `smart.unreachable`."""
+        """Fetch a JSON object. Raises Refused `smart.unreachable`."""
         if not is_safe(url):
             raise Refused("smart.unreachable", f"{url}: neither HTTPS nor on this computer")
         try:
@@ -52,8 +51,11 @@ class Fetcher:
             raise Refused("smart.unreachable", f"{url}: {error or 'no answer'}") from None
 
     async def keys(self, url: str, lacking: str | None = None) -> KeySet:
-        """The set at an address; a newer one where it lacks the key with this `kid`. Raises Refused `smart.bad_keys`,
-        `smart.unreachable`."""
+        """Return the key set at a URL, refreshing the cache if it lacks the key id `lacking`.
+
+        Raises:
+            Refused: `smart.bad_keys` or `smart.unreachable`.
+        """
         async with self._turns.setdefault(url, asyncio.Lock()):
             now_s = monotonic_s()
             known = self._sets.get(url)
@@ -70,7 +72,7 @@ class Fetcher:
 
 
 async def read_object(answer: aiohttp.ClientResponse, url: str) -> dict[str, Any]:
-    """A JSON object of bounded size. Raises Refused `smart.unreachable`."""
+    """Read a JSON object from a response, with a size limit. Raises Refused `smart.unreachable`."""
     raw = b""
     async for part in answer.content.iter_any():
         raw += part
@@ -89,7 +91,7 @@ async def read_object(answer: aiohttp.ClientResponse, url: str) -> dict[str, Any
 
 
 def key_set(found: dict[str, Any], where: str) -> KeySet:
-    """A JWK set as it was read. Raises Refused `smart.bad_keys`."""
+    """Validate and import a set of public keys. Raises Refused `smart.bad_keys`."""
     keys = found.get("keys")
     if (
         not isinstance(keys, list)
@@ -98,7 +100,9 @@ def key_set(found: dict[str, Any], where: str) -> KeySet:
     ):
         raise Refused("smart.bad_keys", f"{where}: expected a JWK set with 1 to {KEYS_MAX} keys")
     if any("d" in one or one.get("kty") == "oct" for one in keys):
-        raise Refused("smart.bad_keys", f"{where}: it holds a secret. Give the public keys")
+        raise Refused(
+            "smart.bad_keys", f"{where}: the key set contains a secret key. Give only the public keys"
+        )
     try:
         return KeySet.import_key_set({"keys": keys})
     except (JoseError, ValueError, TypeError, KeyError) as error:
@@ -106,5 +110,5 @@ def key_set(found: dict[str, Any], where: str) -> KeySet:
 
 
 def kids_of(keys: KeySet) -> set[str | None]:
-    """The names of the keys in a set."""
+    """Return the key ids in a set."""
     return {one.kid for one in keys.keys}

@@ -1,8 +1,8 @@
-"""An EHR opens an application for a patient: it says for whom, and gets a word that the application brings along.
+"""SMART EHR launch: the EHR names a patient, and receives a launch token to pass to the application.
 
-The word opens nothing. Whoever comes with it logs in, and reads what they themselves may read of that patient.
+The token grants no access. The user still logs in, and reads with their own permissions.
 
-Source: SMART App Launch 2.2.0, app-launch.html#launch-app-ehr-launch, which leaves open how an EHR tells the server.
+Source: SMART App Launch 2.2.0, app-launch.html#launch-app-ehr-launch, which does not specify this endpoint.
 """
 
 from __future__ import annotations
@@ -23,29 +23,31 @@ ENDPOINT: Final = "launch"
 
 
 class Launch(NamedTuple):
-    """For which patient (16 bytes) which application was opened. It may ask again: people reload pages."""
+    """A launch context: the client and the patient (16 bytes). It is reusable, because users reload pages."""
 
     client: str
     patient: bytes
 
 
 class LaunchEndpoint(TokenEndpoint):
-    """The EHR's own application, which proves itself by its key, names a `patient` and an `app`."""
+    """The endpoint at which an authenticated EHR creates a launch for a `patient` and an `app`."""
 
     ENDPOINT_NAME: Final = ENDPOINT
     CLIENT_AUTH_METHODS: Final = (KEY_METHOD,)
 
     def create_endpoint_response(self, request):  # type: ignore[no-untyped-def]
-        """See the class."""
+        """Create a launch, and return its token and the application's launch URL."""
         client = self.authenticate_endpoint_client(request)
         if not client.client.starts:
-            raise UnauthorizedClientError("The application is not registered to open others.")
+            raise UnauthorizedClientError("The application is not registered to launch other applications.")
         opened = self.server.query_client(request.form.get("app", ""))
         if opened is None or not opened.client.launch:
-            raise InvalidRequestError("Name an app that is registered with an address to launch it.")
+            raise InvalidRequestError(
+                "The parameter app must name an application that is registered with a launch URL."
+            )
         if request.patient is None:
             raise InvalidRequestError(
-                "Name a patient by a record number (system|value), or by their id here."
+                "The parameter patient must be a known record number (system|value) or patient id."
             )
         word = secrets.token_urlsafe(LAUNCH_BYTES)
         until_ms = self.server.clock_ms() + LAUNCH_S * 1_000

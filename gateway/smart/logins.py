@@ -1,11 +1,11 @@
-"""From an application's request to its code: who sits there, what for, for which patient.
+"""The browser flow from an authorisation request to an authorisation code.
 
-    begin      the application's request is sound → the browser goes to the hospital's login
-    returned   it comes back → a person, their practitioner, a session key; where a patient is needed, a question
-    chosen     the answer → a code for the application
+    begin      validates the request and redirects to the identity provider
+    returned   resolves the practitioner, starts a session, and asks for a patient if necessary
+    chosen     resolves the selected patient and issues the code
 
-Each step belongs to the browser that made the first (a cookie): nobody can finish what another began. What is refused
-goes back to the application in OAuth's terms as soon as it is known that it is one.
+A cookie binds every step to the browser that started the flow. Errors are returned to the application as OAuth
+errors once its redirect URI has been validated.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import is_loopback
 
 LOGIN_S: Final = 600
-"""So long a person may take."""
+"""The time allowed for completing a login."""
 PENDING_MAX: Final = 10_000
 PARAMETER_CHARS_MAX: Final = 8_192
 BROWSER_BYTES: Final = 24
@@ -45,7 +45,7 @@ _FORBIDDEN: Final = set('"\\')
 
 @dataclass(frozen=True, slots=True)
 class WhichPatient:
-    """A question to the person: the application's name, and the word by which the answer is known."""
+    """A patient selection prompt. `choice` is the token that identifies the pending login."""
 
     application: str
     choice: str
@@ -65,7 +65,7 @@ class _Pending:
 
 
 class Logins:
-    """See the module."""
+    """Runs the login flow and tracks pending logins."""
 
     def __init__(
         self,
@@ -83,7 +83,10 @@ class Logins:
         self._pending = Words[_Pending]("logins", PENDING_MAX, server.clock_ms)
 
     async def begin(self, data: dict[str, str], browser: str) -> Answer:
-        """Where the browser goes. Raises OAuth2Error without a `redirect_uri` where no application can be told."""
+        """Start a login and return the redirect.
+
+        Raises OAuth2Error if there is no valid redirect URI to report it to.
+        """
         request = Request("GET", f"{self._server.place.issuer}/authorize", {}, data)
         try:
             require_plain(data)
@@ -100,7 +103,7 @@ class Logins:
         return Answer(302, "", (("Location", address),))
 
     async def returned(self, data: Mapping[str, str], browser: str) -> Answer | WhichPatient:
-        """What comes after the hospital's login. Raises OAuth2Error."""
+        """Handle the identity provider's callback. Return a redirect or a patient prompt. Raises OAuth2Error."""
         pending = self._take(data.get("state", ""), browser)
         try:
             who = await self._provider.who(pending.attempt, data)
@@ -123,21 +126,20 @@ class Logins:
         return self._ask(replace(pending, login=login))
 
     async def chosen(self, data: Mapping[str, str], browser: str) -> Answer | WhichPatient:
-        """The application's code, where the patient is one. Raises OAuth2Error."""
+        """Handle the patient selection. Return the redirect with a code, or prompt again. Raises OAuth2Error."""
         pending = self._take(data.get("choice", ""), browser)
         if pending.login is None:
-            raise InvalidRequestError("Nobody has logged in yet.")
+            raise InvalidRequestError("The user has not logged in yet.")
         try:
             patient = await self._patients.find(data.get("patient", ""))
         except Refused as refusal:
             return self._denied(pending.request, refusal)
         if patient is None:
-            return self._ask(pending, "Nobody here has this number, or more than one person has.")
+            return self._ask(pending, "No patient has this number, or more than one patient has it.")
         return self._done(pending, replace(pending.login, patient=patient))
 
     async def left(self, token: str) -> None:
-        """The hospital's login says that somebody has left: their tokens end, and their session. Raises Refused, as
-        `Provider.left`."""
+        """Handle a back-channel logout by revoking the user's tokens and session. Raises as `Provider.left`."""
         found = await self._provider.left(token)
         store = self._server.store
         if await asyncio.to_thread(store.see, LOGOUT, found.word, found.until_s * 1_000):
@@ -156,7 +158,7 @@ class Logins:
             launch = self._server.launches.find(word)
             if launch is None or launch.client != request.client.client_id:
                 raise self._told(
-                    request, grant, "The launch is unknown, or over: open the application again."
+                    request, grant, "The launch is unknown or has expired: open the application again."
                 )
             patient = launch.patient
         is_wanted = scopes.LAUNCH_PATIENT in granted.plain or granted.concerns(scopes.PATIENT)
@@ -176,7 +178,7 @@ class Logins:
         )
 
     def _denied(self, request: Request, refusal: Refused) -> Answer:
-        # who is unknown learns it themselves, and tells the operator: no names in the log
+        # Keep user names out of the log. The user sees the message and can tell the operator.
         detail = "" if refusal.code == "smart.unknown_person" else refusal.detail
         _log.warning("gateway.login_refused", code=refusal.code, detail=detail)
         told = AccessDeniedError(
@@ -205,23 +207,28 @@ class Logins:
                 f"This login is unknown, or has taken more than {LOGIN_S // 60} minutes."
             )
         if not hmac.compare_digest(found.browser.encode(), browser.encode()):
-            raise InvalidRequestError("Another browser began this login, or this one keeps no cookies.")
+            raise InvalidRequestError(
+                "This login was started in another browser, or this browser blocks cookies."
+            )
         self._pending.forget(name)
         return found
 
 
 def require_plain(data: Mapping[str, str]) -> None:
-    """Raises InvalidRequestError for characters that no parameter of OAuth has. `state` is the application's own."""
+    """Raise InvalidRequestError for overlong values or invalid characters.
+
+    `state` may contain quotes and backslashes.
+    """
     for name, value in data.items():
         if len(value) > PARAMETER_CHARS_MAX:
             raise InvalidRequestError(plain(f"{name} has more than {PARAMETER_CHARS_MAX} characters."))
         is_printed = value.isascii() and value.isprintable()
         if not is_printed or (name != "state" and _FORBIDDEN & set(value)):
-            raise InvalidRequestError(plain(f"{name} has characters that do not belong there."))
+            raise InvalidRequestError(plain(f"{name} contains characters that are not allowed."))
 
 
 def is_same(one: str, other: str) -> bool:
-    """Whether two addresses are one endpoint: this computer has several names."""
+    """Return whether two URLs are the same endpoint, treating all loopback hosts as equal."""
     try:
         found, known = urlsplit(one.rstrip("/")), urlsplit(other.rstrip("/"))
         here = is_loopback(found.hostname or "") and is_loopback(known.hostname or "")

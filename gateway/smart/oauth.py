@@ -1,4 +1,4 @@
-"""Logins, codes, tokens and requests, in the shape in which Authlib asks for them; and where the endpoint is."""
+"""Data types that adapt logins, codes, tokens and requests to Authlib's interfaces."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consilium.gateway.smart.store import Grant, Token
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Who logged in, and for which patient: what Authlib calls a user. See `store.Grant`."""
+    """An authenticated user and their patient context, passed to Authlib as the user. See `store.Grant`."""
 
     subject: str
     practitioner: bytes
@@ -29,7 +29,7 @@ class Login:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What is sent back: a status, a JSON object or nothing, and headers."""
+    """An OAuth response: status, body and headers."""
 
     status: int
     body: Mapping[str, Any] | str
@@ -38,7 +38,7 @@ class Answer:
 
 @dataclass(slots=True)
 class Code:
-    """What an authorization code stands for. `grant` is set once it was exchanged."""
+    """The state behind an authorisation code. `grant` is set after the code is exchanged."""
 
     client: str
     redirect: str
@@ -53,58 +53,57 @@ class Code:
 
     @property
     def code_challenge(self) -> str:
-        """As Authlib asks for it."""
+        """The PKCE code challenge."""
         return self.challenge
 
     def get_redirect_uri(self) -> str:
-        """As Authlib asks for it."""
+        """Return the redirect URI of the authorisation request."""
         return self.redirect
 
     def get_scope(self) -> str:
-        """As Authlib asks for it."""
+        """Return the granted scope."""
         return self.scope
 
     def get_nonce(self) -> str | None:
-        """As Authlib asks for it."""
+        """Return the OpenID Connect nonce, if any."""
         return self.nonce
 
     def get_auth_time(self) -> int:
-        """As Authlib asks for it."""
+        """Return the login time in seconds since 1970."""
         return self.login.since_s
 
     def get_acr(self) -> None:
-        """The hospital's login knows it."""
+        """Return None. Only the identity provider knows the authentication context."""
 
     def get_amr(self) -> None:
-        """The hospital's login knows it."""
+        """Return None. Only the identity provider knows the authentication methods."""
 
 
 @dataclass(frozen=True, slots=True)
 class KnownToken:
-    """A token, as Authlib asks for it."""
+    """Adapts a stored token to Authlib's token interface."""
 
     token: Token
 
     def check_client(self, client: KnownClient) -> bool:
-        """Whether it was given to this application."""
+        """Return whether the token was issued to this client."""
         return self.token.grant.client == client.client_id
 
     def get_scope(self) -> str:
-        """What it is good for."""
+        """Return the token's scope."""
         return self.token.scope
 
     def is_expired(self) -> bool:
-        """What has ended is not found at all."""
+        """Return False, because the store never returns expired tokens."""
         return False
 
     def is_revoked(self) -> bool:
-        """A refresh token that was used."""
+        """Return whether this is a refresh token that has been used."""
         return self.token.used
 
 
 class Request(OAuth2Request):
-    """A request as Authlib reads it. `keys` are those of the application that proves itself, `patient` is the one whom
-    a request names."""
+    """An Authlib request, with the client's `keys` and the requested `patient` already resolved."""
 
     def __init__(
         self,
@@ -122,28 +121,30 @@ class Request(OAuth2Request):
 
     @property
     def form(self) -> dict[str, str]:
-        """The body's parameters."""
+        """The form parameters."""
         data: dict[str, str] = self.payload.data
         return data
 
     @property
     def args(self) -> dict[str, str]:
-        """The address's parameters."""
+        """The query parameters, which are the same as `form` here."""
         return self.form
 
 
 @dataclass(frozen=True)
 class Place:
-    """Where the endpoint is: the address of FHIR, and beside it that of logins."""
+    """The endpoint's FHIR base URL and the OAuth URLs derived from it."""
 
     fhir: str
 
     @property
     def issuer(self) -> str:
-        """`https://…/smart` where FHIR is at `https://…/fhir`."""
+        """The issuer URL: `https://…/smart` for `https://…/fhir`."""
         return f"{self.fhir.removesuffix('/fhir')}/smart"
 
     @property
     def audiences(self) -> list[str]:
-        """What assertions may name: the token endpoint, as SMART says, or the issuer, as many do."""
+        """The accepted assertion audiences: the token endpoint, as SMART requires, and the issuer, which many clients
+        use.
+        """
         return [f"{self.issuer}/token", self.issuer]

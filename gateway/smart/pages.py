@@ -1,7 +1,9 @@
-"""What a browser shows between an application and the hospital's login: which patient is meant, and what went wrong.
+"""HTML pages for the login flow: patient selection, errors and the demo login.
 
-Source: W3C Content Security Policy Level 3. There is no `form-action`: browsers hold it against the redirect behind a
-form too, and that leads to the application.
+The Content Security Policy omits `form-action`, because browsers also apply it to the redirect back to the
+application.
+
+Source: W3C Content Security Policy Level 3.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ HEADERS: Final = {
 
 
 def page(title: str, body: str, status: int = 200) -> web.Response:
-    """A page. `body` is HTML."""
+    """Return an HTML page. `body` must already be escaped."""
     text = (
         f'<!doctype html><html lang="en"><head><meta charset="utf-8"><title>{escape(title)}</title>'
         f'<meta name="viewport" content="width=device-width"><style>{STYLE}</style></head>'
@@ -53,13 +55,13 @@ def page(title: str, body: str, status: int = 200) -> web.Response:
 
 
 def failed(sentence: str, remedy: str = "", status: int = 400) -> web.Response:
-    """What went wrong, where no application can be told."""
+    """Return an error page, for errors that cannot be sent to the application."""
     told = "".join(f"<p>{escape(one)}</p>" for one in (sentence, remedy) if one)
-    return page("This login cannot go on", told, status)
+    return page("You could not be logged in", told, status)
 
 
 def which_patient(application: str, choice: str, wrong: str = "") -> web.Response:
-    """Asks for whom an application is used."""
+    """Return the patient selection page."""
     told = f'<p class="wrong" role="alert">{escape(wrong)}</p>' if wrong else ""
     return page(
         "Which patient?",
@@ -73,7 +75,7 @@ def which_patient(application: str, choice: str, wrong: str = "") -> web.Respons
 
 
 def who_are_you(state: str, people: Iterable[tuple[str, str]]) -> web.Response:
-    """The demo's login, which asks for no password."""
+    """Return the passwordless demo login page."""
     known = "".join(f'<option value="{escape(subject)}">{escape(name)}</option>' for subject, name in people)
     return page(
         "Who are you?",

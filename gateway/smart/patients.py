@@ -1,4 +1,4 @@
-"""Which patient is meant, as people and EHRs name one: by a record number of the institution, or by the ledger's id."""
+"""Resolve a patient from a medical record number or a ledger id."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ NAME_CHARS_MAX: Final = 512
 
 
 class Patients:
-    """`institution` is the institution's session at its own node, `known` whom it imported, `systems` are those of its
-    record numbers."""
+    """Looks up patients among those imported (`known`), using the medical record number `systems`."""
 
     def __init__(self, institution: Session, known: KnownPatients, systems: Sequence[str]) -> None:
         self._institution = institution
@@ -23,8 +22,10 @@ class Patients:
         self._systems = systems
 
     async def find(self, name: str) -> bytes | None:
-        """The account (16 bytes) of `9f3e…`, `Patient/9f3e…`, `https://hospital.example/mrn|12345` or `12345`; None
-        where there is none, or more than one."""
+        """Return the account (16 bytes) for an id or record number, or None unless exactly one matches.
+
+        Accepts `9f3e…`, `Patient/9f3e…`, `https://hospital.example/mrn|12345` or `12345`.
+        """
         if len(name) > NAME_CHARS_MAX:
             return None
         asked = {"entry": [{"item": one} for one in self._references(name.strip())]}

@@ -1,9 +1,9 @@
-"""The hospital's own login: an OpenID Connect provider says who sits in front of the browser.
+"""The OpenID Connect client for the hospital's identity provider.
 
-Authlib has the rules: what the request has, how this endpoint proves itself, what an id token must say. Only the
-sending is done here, by aiohttp.
+Authlib builds the requests and validates the tokens. This module sends the requests with aiohttp.
 
-Source: OpenID Connect Core 1.0, section 3.1; Discovery 1.0, section 4; Back-Channel Logout 1.0, section 2; RFC 7636.
+Source: OpenID Connect Core 1.0, section 3.1; Discovery 1.0, section 4; Back-Channel Logout 1.0, section 2; RFC
+7636.
 """
 
 from __future__ import annotations
@@ -29,18 +29,17 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
-"""Of id tokens. None takes a shared secret, and none is `none`."""
+"""The accepted ID token algorithms. Symmetric algorithms and `none` are excluded."""
 SCOPE: Final = "openid profile"
 LEEWAY_S: Final = 60
 SECRET_BYTES: Final = 48
 LOGOUT: Final = "http://schemas.openid.net/event/backchannel-logout"
 LOGOUT_S: Final = 300
-"""So long a logout token is good."""
+"""The maximum age of a logout token."""
 
 
 class Who(NamedTuple):
-    """Somebody who logged in. `login` and `browser` are `sub` and `sid` of the provider, by which it says that they
-    have left."""
+    """An authenticated user. `login` and `browser` are the provider's `sub` and `sid`, used to match a logout."""
 
     subject: str
     name: str
@@ -49,7 +48,7 @@ class Who(NamedTuple):
 
 
 class Left(NamedTuple):
-    """Somebody who logged out at the provider; what is empty was not said. `word` comes once, until `until_s`."""
+    """A back-channel logout. `login` (`sub`) or `browser` (`sid`) may be empty. `word` is the single-use `jti`."""
 
     login: str
     browser: str
@@ -59,7 +58,7 @@ class Left(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """One try to log in: what only this endpoint knows of it."""
+    """The random state, nonce and PKCE verifier of one login attempt."""
 
     state: str = field(default_factory=lambda: secrets.token_urlsafe(SECRET_BYTES))
     nonce: str = field(default_factory=lambda: secrets.token_urlsafe(SECRET_BYTES))
@@ -67,23 +66,23 @@ class Attempt:
 
 
 class Provider(Protocol):
-    """A login. All raise Refused `smart.login_failed`, `smart.unreachable`."""
+    """An identity provider. All methods raise Refused `smart.login_failed` or `smart.unreachable`."""
 
     async def address(self, attempt: Attempt) -> str:
-        """Where the browser is sent to."""
+        """Return the login URL to redirect the browser to."""
         ...
 
     async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
-        """Who came back, by what the browser brought."""
+        """Return the user identified by the callback's parameters."""
         ...
 
     async def left(self, token: str) -> Left:
-        """Who logged out, as the provider itself says."""
+        """Validate a logout token and return its contents."""
         ...
 
 
 class OpenIdProvider:
-    """Implements `Provider`. `callback` is the address to which browsers come back, `claim` what names a person."""
+    """Implements `Provider`. `callback` is the redirect URI, and `claim` is the claim that identifies a user."""
 
     def __init__(
         self,
@@ -104,7 +103,7 @@ class OpenIdProvider:
         self._found: dict[str, Any] | None = None
 
     async def address(self, attempt: Attempt) -> str:
-        """See Provider."""
+        """Return the provider's authorisation URL for this attempt."""
         about = await self._about()
         return str(
             prepare_grant_uri(
@@ -121,7 +120,7 @@ class OpenIdProvider:
         )
 
     async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
-        """See Provider."""
+        """Exchange the code, validate the ID token, and return the user."""
         if "code" not in returned:
             told = returned.get("error_description") or returned.get("error") or "it sent no code"
             raise Refused("smart.login_failed", told[:200])
@@ -134,7 +133,7 @@ class OpenIdProvider:
         return Who(subject, _text(name), _text(claims.get("sub")), _text(claims.get("sid")))
 
     async def left(self, token: str) -> Left:
-        """See Provider."""
+        """Validate a back-channel logout token and return its contents."""
         claims = (await self._signed(token)).claims
         rules = JWTClaimsRegistry(
             leeway=LEEWAY_S,
@@ -146,7 +145,7 @@ class OpenIdProvider:
         try:
             rules.validate(claims)
         except (JoseError, ValueError, TypeError) as error:
-            raise Refused("smart.login_failed", f"the logout token does not hold: {error}") from None
+            raise Refused("smart.login_failed", f"the logout token is invalid: {error}") from None
         events = claims.get("events")
         found = Left(
             _text(claims.get("sub")),
@@ -156,19 +155,21 @@ class OpenIdProvider:
         )
         is_recent = abs(wall_s() - claims["iat"]) <= LOGOUT_S
         if not isinstance(events, dict) or LOGOUT not in events or "nonce" in claims or not is_recent:
-            raise Refused("smart.login_failed", "this is no logout token of the last minutes")
+            raise Refused("smart.login_failed", "the token is not a logout token, or is too old")
         if not found.word or not (found.login or found.browser):
-            raise Refused("smart.login_failed", "the logout token names nobody")
+            raise Refused("smart.login_failed", "the logout token has no jti, or neither sub nor sid")
         return found
 
     async def _about(self) -> dict[str, Any]:
         if self._found is None:
             found = await self._fetcher.json(get_well_known_url(self._issuer, external=True))
             if found.get("issuer") != self._issuer:
-                raise Refused("smart.login_failed", f"{self._issuer} says that it is {found.get('issuer')}")
+                raise Refused(
+                    "smart.login_failed", f"{self._issuer} reports a different issuer: {found.get('issuer')}"
+                )
             for name in ("authorization_endpoint", "token_endpoint", "jwks_uri"):
                 if not isinstance(found.get(name), str) or not is_safe(found[name]):
-                    raise Refused("smart.login_failed", f"{self._issuer}: {name} is no address by HTTPS")
+                    raise Refused("smart.login_failed", f"{self._issuer}: {name} is not an HTTPS URL")
             self._found = found
         return self._found
 
@@ -212,18 +213,18 @@ class OpenIdProvider:
             )
             claims.validate(leeway=LEEWAY_S)
         except (JoseError, ValueError, TypeError) as error:
-            raise Refused("smart.login_failed", f"the id token does not hold: {error}") from None
+            raise Refused("smart.login_failed", f"the id token is invalid: {error}") from None
         return dict(claims)
 
     async def _signed(self, raw: str) -> jwt.Token:
-        """A token, whose signature is the provider's."""
+        """Verify a token's signature with the provider's keys, and decode it."""
         about = await self._about()
         try:
             named = jws.extract_compact(raw.encode()).headers().get("kid")
             keys = await self._fetcher.keys(about["jwks_uri"], named if isinstance(named, str) else None)
             return jwt.decode(raw, keys, algorithms=ALGORITHMS)
         except (JoseError, ValueError, TypeError) as error:
-            raise Refused("smart.login_failed", f"the id token does not hold: {error}") from None
+            raise Refused("smart.login_failed", f"the id token is invalid: {error}") from None
 
 
 def _text(value: Any) -> str:

@@ -1,4 +1,4 @@
-"""Whom a token stands for: what every request to the endpoint asks first, and is answered from memory."""
+"""Resolve access tokens to requesters, from memory."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from consilium.ledger.errors import Refused
 
 
 class TokenAskers:
-    """Implements `web.asking.Askers`. With `only`, tokens of that application alone are good: what staff do beside
-    records has no scope that another one could be given."""
+    """Implements `Askers` for SMART tokens. `only` restricts it to one client, for staff routes that have no scope."""
 
     def __init__(self, clients: Clients, store: Store, shifts: Shifts, only: str | None = None) -> None:
         self._clients = clients
@@ -21,18 +20,16 @@ class TokenAskers:
         self._only = only
 
     def known(self, token: str) -> Token:
-        """An access token that is good here, and the login behind it. Raises Refused `gateway.unauthorised`,
-        `gateway.out_of_scope`."""
+        """Return a valid access token's record. Raises Refused `gateway.unauthorised`, `gateway.out_of_scope`."""
         known = self._store.token(token)
         if known is None or known.kind != ACCESS:
-            raise Refused("gateway.unauthorised", "the token is unknown, or has ended")
+            raise Refused("gateway.unauthorised", "the token is unknown or has expired")
         if self._only not in (None, known.grant.client):
-            raise Refused("gateway.out_of_scope", f"this is for {self._only} alone")
+            raise Refused("gateway.out_of_scope", f"only {self._only} may use this route")
         return known
 
     async def asker(self, token: str) -> Asker:
-        """The person, through their application. Raises Refused, as `known`; and as `Shifts.begin`, where a service's
-        key has to be made anew."""
+        """Return the requester for a token. Raises as `known`, or as `Shifts.begin` if a new session key is needed."""
         known = self.known(token)
         grant, client = known.grant, self._clients.find(known.grant.client)
         if client is None:

@@ -1,8 +1,7 @@
-"""What an application was let do, in SMART's words (version 2): `patient/Observation.rs`.
+"""Parse and grant SMART v2 scopes such as `patient/Observation.rs`.
 
-What somebody asks for is cut to what their application is registered for, and to what the endpoint does at all: a token
-never promises more than it opens. What would be granted more widely than it was asked, such as a search restriction
-that nobody enforces, is refused by its name.
+Requested scopes are narrowed to the client's registration and the endpoint's capabilities. A scope that could only
+be granted more widely than requested, such as one with a search restriction, is rejected.
 
 Source: SMART App Launch 2.2.0, scopes-and-launch-context.html.
 """
@@ -27,9 +26,9 @@ FHIR_USER: Final = "fhirUser"
 ONLINE: Final = "online_access"
 OFFLINE: Final = "offline_access"
 PLAIN: Final = (LAUNCH, LAUNCH_PATIENT, OPENID, FHIR_USER, ONLINE)
-"""Scopes that name no resource, as they are granted."""
+"""The supported scopes that do not name a resource."""
 PURPOSE: Final = "purpose_of_use="
-"""With a code of HL7's PurposeOfUse behind it. It is no scope of SMART, which has none for this."""
+"""The prefix of a Consilium-specific scope, followed by an HL7 PurposeOfUse code."""
 
 ALL: Final = "*"
 PATIENT: Final = "patient"
@@ -37,23 +36,23 @@ USER: Final = "user"
 SYSTEM: Final = "system"
 RECORDS: Final = "crus"
 SERVED: Final[Mapping[str, str]] = {"AuditEvent": "rs", "Consent": "crds"}
-"""What the endpoint does with resources of a type; with all others, RECORDS."""
+"""The supported interactions by type. Other types support RECORDS."""
 SERVED_TO_SYSTEMS: Final[Mapping[str, str]] = {**SERVED, "Group": "ruds", "List": "ruds"}
-"""The same for a `system`, which keeps the hospital's lists."""
+"""The supported interactions for `system` scopes, which can also maintain patient lists."""
 
 _RESOURCE: Final = re.compile(r"(patient|user|system)/(\*|[A-Z][A-Za-z]{1,63})\.([^?]*)(\?.*)?")
 _LETTERS: Final = re.compile(r"c?r?u?d?s?")
 _VERSION_1: Final[Mapping[str, str]] = {"read": "rs", "write": "cud", "*": "cruds"}
-"""What older applications ask for, and what that means in version 2, in which they are told what they got."""
+"""Maps SMART v1 permissions to v2. Granted scopes are always reported in v2 form."""
 
 
 class BadScope(ValueError):
-    """A scope that is refused, with a sentence that names it."""
+    """An invalid or unsupported scope. The message names it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Right:
-    """One scope on resources: whose (`patient`, `user`, `system`), of which type, and the letters of `cruds`."""
+    """A resource scope: its context (`patient`, `user` or `system`), resource type and `cruds` letters."""
 
     whose: str
     type: str
@@ -65,24 +64,24 @@ class Right:
 
 @dataclass(frozen=True, slots=True)
 class Granted:
-    """Implements `asking.Scopes`. `plain` are the scopes that name no resource."""
+    """A parsed set of scopes, which implements `Scopes`. `plain` holds those that name no resource."""
 
     plain: tuple[str, ...] = ()
     rights: tuple[Right, ...] = ()
     purpose: str | None = None
 
     def may(self, interaction: str, resource_type: str) -> bool:
-        """See `asking.Scopes`. A scope on all types is one on what is done with each of them."""
+        """Return whether an interaction is both supported for the type and covered by a scope."""
         if interaction not in SERVED_TO_SYSTEMS.get(resource_type, RECORDS):
             return False
         return any(interaction in one.letters and one.type in (ALL, resource_type) for one in self.rights)
 
     def concerns(self, whose: str) -> bool:
-        """Whether a scope is about the resources of a `patient`, a `user` or a `system`."""
+        """Return whether any resource scope has this context: `patient`, `user` or `system`."""
         return any(one.whose == whose for one in self.rights)
 
     def asked_by(self, *, is_service: bool) -> Granted:
-        """Without what a service has no use for, or a person."""
+        """Return only the scopes that apply to a backend service, or only those that apply to a user."""
         rights = tuple(one for one in self.rights if (one.whose == SYSTEM) is is_service)
         return Granted(() if is_service else self.plain, rights, self.purpose)
 
@@ -92,22 +91,21 @@ class Granted:
 
 
 def read(text: str) -> Granted:
-    """Scopes as they were asked for, or as an application is registered. What no server need know is left out. Raises
-    BadScope."""
+    """Parse a scope string, ignoring unknown non-resource scopes. Raises BadScope."""
     if len(text) > SCOPE_CHARS_MAX or len(words := text.split()) > WORDS_MAX:
-        raise BadScope(f"At most {WORDS_MAX} scopes of together {SCOPE_CHARS_MAX} characters are read.")
+        raise BadScope(f"The limit is {WORDS_MAX} scopes and {SCOPE_CHARS_MAX} characters.")
     plain: dict[str, None] = {}
     rights: dict[Right, None] = {}
     purpose: str | None = None
     for word in words:
         if word == OFFLINE:
-            # nobody reads in the name of a person who has left: access lasts as long as the person is there
+            # Access must end when the user's session ends, so offline access is downgraded.
             plain[ONLINE] = None
         elif word in PLAIN:
             plain[word] = None
         elif word.startswith(PURPOSE):
             if purpose is not None:
-                raise BadScope(f"{word}: a token has one purpose.")
+                raise BadScope(f"{word}: a token can have only one purpose.")
             purpose = _purpose(word)
         elif "/" in word and word.partition("/")[0] in (PATIENT, USER, SYSTEM):
             rights[_right(word)] = None
@@ -115,8 +113,7 @@ def read(text: str) -> Granted:
 
 
 def grant(asked: Granted, allowed: Granted, purposes: Iterable[str] = (TREATMENT,)) -> Granted:
-    """What is asked for, as far as the registration allows it. `purposes` are those that the application may name, its
-    usual one first. Raises BadScope."""
+    """Narrow the requested scopes to the allowed ones. The first of `purposes` is the default. Raises BadScope."""
     usual, *others = purposes
     purpose = asked.purpose or usual
     if purpose not in (usual, *others):
@@ -133,7 +130,7 @@ def grant(asked: Granted, allowed: Granted, purposes: Iterable[str] = (TREATMENT
 
 
 def _is_covered(right: Right, rights: Iterable[Right]) -> bool:
-    """Whether another one on the same resources says this and more."""
+    """Return whether another scope on the same resources is strictly broader."""
     return any(
         (one.whose, one.type) == (right.whose, right.type) and set(right.letters) < set(one.letters)
         for one in rights
@@ -141,7 +138,7 @@ def _is_covered(right: Right, rights: Iterable[Right]) -> bool:
 
 
 def _common(one: Right, other: Right) -> list[Right]:
-    """What two scopes have in common, as far as it is served."""
+    """Return the intersection of two scopes, limited to supported interactions."""
     if ALL not in (one.type, other.type) and one.type != other.type:
         return []
     kind = other.type if one.type == ALL else one.type
@@ -159,14 +156,14 @@ def _common(one: Right, other: Right) -> list[Right]:
 def _right(word: str) -> Right:
     found = _RESOURCE.fullmatch(word)
     if found is None:
-        raise BadScope(f"{word}: expected such as patient/Observation.rs")
+        raise BadScope(f"{word}: expected a scope such as patient/Observation.rs")
     whose, kind, letters, restriction = found.groups()
     letters = _VERSION_1.get(letters, letters)
     if not letters or not _LETTERS.fullmatch(letters):
-        raise BadScope(f"{word}: behind the dot stand letters of cruds, in this order.")
+        raise BadScope(f"{word}: the permissions after the dot must be letters of cruds, in that order.")
     if restriction:
         raise BadScope(
-            f"{word}: the restriction {restriction} is not served. Ask for {whose}/{kind}.{letters}"
+            f"{word}: the restriction {restriction} is not supported. Request {whose}/{kind}.{letters}"
         )
     return Right(whose, kind, letters)
 
@@ -174,5 +171,5 @@ def _right(word: str) -> Right:
 def _purpose(word: str) -> str:
     code = word.removeprefix(PURPOSE).rpartition("|")[2]
     if code not in PURPOSES:
-        raise BadScope(f"{word}: no code of PurposeOfUse of HL7.")
+        raise BadScope(f"{word}: not an HL7 PurposeOfUse code.")
     return code

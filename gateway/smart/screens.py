@@ -1,7 +1,7 @@
-"""The portal's open screens: a browser makes a key, and the institution lets it speak for who logged in there.
+"""Manage the portal's browser session keys, which the institution authorises to sign for a logged-in user.
 
-The key never leaves the browser's memory, and is good for as long as the login is. Whoever locks the screen, closes it
-or is logged out by the hospital ends it within seconds. Which keys stand is kept: a restart leaves none behind.
+The private key stays in the browser's memory. It is revoked within seconds of locking, closing or logging out.
+Active keys are stored on disk, so that they can still be revoked after a restart.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from consilium.runtime.files import read_bounded, write_atomically
 SCREENS_FILE: Final = "screens.json"
 SCREENS_BYTES_MAX: Final = 8 * 1024 * 1024
 SCREENS_PER_PERSON_MAX: Final = SESSIONS_PER_PRACTITIONER_MAX - 2
-"""Beside them the endpoint has a key of its own for each person, and begins the next before that one ends."""
+"""Two keys are reserved for the endpoint, which starts its next session before the current one ends."""
 
 _Hex32 = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
 
 class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The browser's new key, how long it is to speak, and its signature over `session_digest`."""
+    """A request to authorise a browser's key: the public key, its expiry, and its signature over `session_digest`."""
 
     key: _Hex32
     not_after: int
@@ -39,7 +39,7 @@ class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Screen(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A key that speaks: whose, and by which login."""
+    """An authorised browser key, with its practitioner and grant."""
 
     key: _Hex32
     practitioner: str
@@ -48,7 +48,7 @@ class Screen(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Screens:
-    """See the module."""
+    """Authorises browser session keys, and revokes them when their login ends."""
 
     def __init__(self, institution: Session, store: Store, folder: Path) -> None:
         self._institution = institution
@@ -58,7 +58,7 @@ class Screens:
         self._turn = asyncio.Lock()
 
     async def about(self, grant: Grant) -> dict[str, str | int]:
-        """Who logged in, and until when a key may speak for them."""
+        """Return the logged-in user and the latest allowed expiry of a session key."""
         tip_ms = min(self._institution.clock_ms, await self._institution.tip_ms())
         return {
             "practitioner": grant.practitioner.hex(),
@@ -68,20 +68,24 @@ class Screens:
         }
 
     async def begin(self, grant: Grant, asked: Asked) -> None:
-        """Let a screen speak. Of somebody who has too many, the oldest ends. Raises Refused `smart.busy`, and as
-        `sessions.admit`."""
+        """Authorise a browser's key, revoking the user's oldest if they have too many.
+
+        Raises:
+            Refused: `smart.busy`, or as `sessions.admit`.
+        """
         if len(self._open) >= GRANTS_MAX:
-            raise Refused("smart.busy", f"at most {GRANTS_MAX} screens are open at the same time")
+            raise Refused("smart.busy", f"at most {GRANTS_MAX} browser sessions can be open at the same time")
         async with self._turn:
             own = [one for one in self._open if one.practitioner == grant.practitioner.hex()]
             await self._end(own[: max(0, len(own) - SCREENS_PER_PERSON_MAX + 1)])
             screen = Screen(asked.key, grant.practitioner.hex(), grant.id.hex(), asked.not_after)
-            await self._keep([*self._open, screen])  # before it speaks: a crash leaves none that nobody ends
+            # Store the key first, so that a crash cannot leave it untracked.
+            await self._keep([*self._open, screen])
             key, proof = bytes.fromhex(asked.key), bytes.fromhex(asked.proof)
             await sessions.admit(self._institution, grant.practitioner, key, asked.not_after, proof)
 
     async def sweep(self) -> None:
-        """End the keys whose logins are over."""
+        """Revoke the keys whose logins have ended."""
         now_ms = self._institution.clock_ms
         standing = {one.id.hex() for one in self._store.standing()}
         async with self._turn:

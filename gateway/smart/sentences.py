@@ -1,7 +1,4 @@
-"""Refusals in OAuth's terms: a code, and always a sentence that an application may show.
-
-Source: RFC 6749, section 5.2, with the characters that a description may have.
-"""
+"""Descriptions for OAuth errors, limited to the characters that RFC 6749, section 5.2, allows."""
 
 from __future__ import annotations
 
@@ -11,20 +8,20 @@ from authlib.oauth2 import OAuth2Error
 
 SENTENCE_CHARS_MAX: Final = 500
 SENTENCES: Final = {
-    "invalid_grant": "The code or token is unknown, of another application, used before, or over.",
+    "invalid_grant": "The code or token is unknown, expired, already used, or was issued to another application.",
     "invalid_request": "The request lacks a parameter.",
-    "unsupported_token_type": "The token_type_hint is access_token or refresh_token.",
+    "unsupported_token_type": "The token_type_hint must be access_token or refresh_token.",
 }
-"""Of errors that say nothing themselves."""
+"""Default descriptions by error code."""
 
 
 def plain(text: str) -> str:
-    """A sentence with the characters that an error may have."""
+    """Truncate a description and replace the characters that OAuth forbids."""
     shown = text.replace('"', "'").replace("\\", "/")
     return "".join(one if " " <= one <= "~" else "?" for one in shown)[:SENTENCE_CHARS_MAX]
 
 
 def sentence_of(error: OAuth2Error) -> str:
-    """What an error says, or else what its code means."""
+    """Return an error's description, or the default for its code."""
     told = error.get_error_description() or SENTENCES.get(str(error.error), str(error.error))
     return plain(str(told))

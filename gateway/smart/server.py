@@ -1,11 +1,7 @@
-"""Tokens for applications: Authlib's authorization server, told what an application, a code and a token are here.
+"""The Authlib authorisation server, configured with Consilium's clients, grants and storage.
 
-What is asked of it is OAuth's own business, and Authlib's: which parameters, in which order, refused with which error.
-What is said here is where things are kept (`oauth` has their shapes), and where it is stricter than OAuth: by what
-applications prove themselves (`assertions`), how tokens are given out (`grants`), and who may ask about them or end
-them (`token_endpoints`).
-
-Calls block for the disk, and are made in a thread, one at a time.
+Authlib implements the protocol. `assertions`, `grants` and `token_endpoints` add the rules that are stricter than
+OAuth. Calls block on disk I/O, so they run in a thread, one at a time.
 
 Source: SMART App Launch 2.2.0, client-confidential-asymmetric.html, backend-services.html; RFC 9700.
 """
@@ -32,13 +28,13 @@ from consilium.gateway.smart.token_endpoints import Introspection, Revocation
 from consilium.gateway.smart.words import Words
 
 SERVICE_ACCESS_S: Final = 300
-"""As SMART recommends for services: nobody is there to see what they do."""
+"""The token lifetime that SMART recommends for unattended backend services."""
 CODES_MAX: Final = 10_000
 TOKEN_BYTES: Final = 32
 
 
 class Server(AuthorizationServer):
-    """See the module. `signing` signs what says who logged in (id tokens)."""
+    """The OAuth authorisation server. `signing` is the key for ID tokens."""
 
     def __init__(
         self, place: Place, clients: Clients, store: Store, signing: RSAKey, clock_ms: Callable[[], int]
@@ -60,12 +56,12 @@ class Server(AuthorizationServer):
         self.register_endpoint(LaunchEndpoint)
 
     def query_client(self, client_id: str) -> KnownClient | None:
-        """A registered application."""
+        """Return a registered client, or None."""
         found = self._clients.find(client_id)
         return None if found is None else KnownClient(found)
 
     def validate_requested_scope(self, scope: str | None) -> None:
-        """`KnownClient.get_allowed_scope` is asked next, and says what is wrong."""
+        """Do nothing. `KnownClient.get_allowed_scope` validates the scope and gives a better message."""
 
     def generate_token(
         self,
@@ -76,7 +72,7 @@ class Server(AuthorizationServer):
         expires_in: int | None = None,
         include_refresh_token: bool = True,
     ) -> dict[str, Any]:
-        """Random tokens; a refresh token where it was asked for."""
+        """Generate a random access token, and a refresh token if `online_access` was granted."""
         granted = client.get_allowed_scope(scope)
         token: dict[str, Any] = {
             "access_token": secrets.token_urlsafe(TOKEN_BYTES),
@@ -89,7 +85,7 @@ class Server(AuthorizationServer):
         return token
 
     def save_token(self, token: dict[str, Any], request: Request) -> None:
-        """Keep what was made, and say in which patient's chart it opens."""
+        """Store the tokens, and add the patient context to the token response."""
         now_ms = self.clock_ms()
         code, spent = request.authorization_code, request.refresh_token
         grant = spent.token.grant if spent is not None else _grant(request, token["scope"], now_ms)
@@ -106,20 +102,20 @@ class Server(AuthorizationServer):
             token["need_patient_banner"] = True
 
     def create_oauth2_request(self, request: Request) -> Request:
-        """It is one already."""
+        """Return the request unchanged, because the routes have already converted it."""
         return request
 
     def handle_response(self, status: int, body: Any, headers: list[tuple[str, str]]) -> Answer:
-        """See Answer."""
+        """Wrap Authlib's response in an `Answer`."""
         return Answer(status, body, tuple(headers))
 
     def handle_error_response(self, request: Request | None, error: OAuth2Error) -> Answer:
-        """With a sentence, whatever Authlib says of it."""
+        """Return an error response that always has a description."""
         error.description = sentence_of(error)
         return self.handle_response(*error())
 
     def send_signal(self, name: str, *args: Any, **kwargs: Any) -> None:
-        """Nobody listens."""
+        """Ignore Authlib's signals."""
 
 
 def _grant(request: Request, scope: str, now_ms: int) -> Grant:

@@ -1,4 +1,4 @@
-"""What the logins are told before the endpoint starts. The node's configuration has it in its section `[login]`."""
+"""The login settings, from the `[login]` section of the node configuration."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ from typing import Protocol
 
 
 class LoginSettings(Protocol):
-    """The keys that are read here; `config.sections` has their bounds and their sentences."""
+    """The configuration keys for logins. `config.sections` defines their limits and help texts."""
 
     @property
     def issuer(self) -> str:
-        """The hospital's OpenID Connect provider; empty: nobody logs in, only services do."""
+        """The OpenID Connect issuer URL. If empty, only backend services can authenticate."""
 
     @property
     def client_id(self) -> str:
-        """What the endpoint is called there."""
+        """The endpoint's client id at the identity provider."""
 
     @property
     def client_secret(self) -> str:
-        """The file with its secret, of mode 0600; empty: it has none."""
+        """The path of the client secret file (mode 0600), or empty for a public client."""
 
     @property
     def person_claim(self) -> str:
-        """The claim of an id token that names a person."""
+        """The ID token claim that identifies a user."""
 
     @property
     def enrols_staff(self) -> bool:
-        """Whether somebody unknown is enrolled at their first login."""
+        """Whether unknown users are enrolled as practitioners at their first login."""
 
     @property
     def demo(self) -> bool:
-        """Whether the page without a password takes the provider's place."""
+        """Whether the passwordless demo login replaces the identity provider."""

@@ -1,8 +1,8 @@
-"""Session keys: what speaks for a practitioner while they are logged in, so that the ledger logs the person.
+"""Manage the session keys that sign for logged-in practitioners, so that the ledger logs the person.
 
-The institution begins one at a login (`session.begin`), and ends it when the last application of that person is logged
-out. Logins of the same hours share it: the ledger lets a practitioner have eight at once, and a day on a ward has more
-logins than that. Its wallet is on disk, sealed to the institution, so that a restart logs nobody out.
+A key is created at login (`session.begin`) and revoked after the person's last logout. Logins share a key, because
+the ledger allows only eight per practitioner. Keys are stored encrypted to the institution, so logins survive a
+restart.
 """
 
 from __future__ import annotations
@@ -22,23 +22,26 @@ from consilium.gateway.smart.store import Shift, Store
 from consilium.ledger.errors import Refused
 
 SHIFT_MS: Final = SESSION_MS_MAX - 5 * 60 * 1_000
-"""Less than the ledger allows: block time may be behind this computer's clock."""
+"""The key lifetime. It is below the ledger's limit because block time may lag the local clock."""
 LOGIN_MS_MIN: Final = 4 * 60 * 60 * 1_000
-"""A person who logs in gets a key that lasts at least so long."""
+"""The minimum remaining lifetime of the key that a new login receives."""
 
 
 class Shifts:
-    """`institution` is the institution's own session at its node."""
+    """Creates, caches and revokes practitioners' session keys, using the institution's session."""
 
     def __init__(self, institution: Session, store: Store) -> None:
         self._institution = institution
         self._store = store
         self._open: dict[bytes, tuple[int, Session]] = {}
-        """By practitioner: until when, and the session."""
+        """Each practitioner's open session and its expiry."""
         self._turns: dict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def begin(self, practitioner: bytes, lasting_ms: int = LOGIN_MS_MIN) -> Shift:
-        """A session key that lasts for so long at least. Raises Refused, as `sessions.begin`."""
+        """Return a session key that is valid for at least `lasting_ms`, creating one if needed.
+
+        Raises as `sessions.begin`.
+        """
         async with self._turns[practitioner]:
             now_ms = self._institution.clock_ms
             for shift in await asyncio.to_thread(self._store.shifts, practitioner):
@@ -54,12 +57,12 @@ class Shifts:
             return shift
 
     async def _stands(self, shift: Shift) -> bool:
-        """Whether nobody has ended it elsewhere, as by `consilium sessions end`."""
+        """Return whether a key is still valid on the ledger. `consilium sessions end` may have revoked it."""
         entry = await self._institution.state(identity.KEYS, shift.key)
         return entry is not None and entry.revoked_ms is None
 
     async def session(self, practitioner: bytes) -> Session:
-        """A session in which a practitioner acts. Raises Refused, as `begin`."""
+        """Return a session that signs as the practitioner. Raises as `begin`."""
         known = self._open.get(practitioner)
         if known is None or known[0] <= self._institution.clock_ms:
             shift = await self.begin(practitioner, lasting_ms=1)
@@ -75,13 +78,13 @@ class Shifts:
         return known[1]
 
     async def end(self, practitioner: bytes) -> None:
-        """Log a practitioner out where no login of theirs stands any more."""
+        """Revoke a practitioner's session keys, unless they still have an active login."""
         async with self._turns[practitioner]:
             if self._store.grants_of(practitioner):
                 return
             self._open.pop(practitioner, None)
             for shift in await asyncio.to_thread(self._store.shifts, practitioner):
                 await asyncio.to_thread(self._store.forget_shift, shift.key)
-                # nobody has the key any more: what the ledger is not told now ends by itself
+                # The private key is already deleted, so a failed revocation is harmless: the key will expire.
                 with contextlib.suppress(Refused):
                     await sessions.end(self._institution, practitioner, shift.key)

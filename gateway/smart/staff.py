@@ -1,7 +1,7 @@
-"""Who the hospital's login names, as the practitioner that they are on the ledger.
+"""Map the identity provider's users to practitioners on the ledger.
 
-Somebody unknown is enrolled by the institution at their first login, where the configuration lets that be; else the
-operator says first who they are (`consilium gateway staff add`).
+An unknown user is enrolled at first login if `enrols_staff` is set. Otherwise the operator must add them with
+`consilium gateway staff add`.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from consilium.gateway.smart.store import Person, Store
 from consilium.ledger.errors import Refused
 
 SUBJECT_CHARS_MAX: Final = 255
-"""As OpenID Connect lets a subject have."""
+"""OpenID Connect's limit for the length of a subject."""
 NAME_CHARS_MAX: Final = 128
 
 
 Named = Callable[[bytes, str], None]
-"""Is told what the login calls a practitioner who was enrolled here."""
+"""A callback that receives the id and display name of a newly enrolled practitioner."""
 
 
 class Staff:
-    """`institution` is the institution's own session at its node."""
+    """Resolves and enrols staff, using the institution's session."""
 
     def __init__(self, institution: Session, store: Store, enrols: bool, named: Named) -> None:
         self._institution = institution
@@ -38,19 +38,23 @@ class Staff:
         self._turn = asyncio.Lock()
 
     async def find(self, subject: str, name: str = "") -> Person:
-        """Who somebody is. Raises Refused `smart.unknown_person`; as `records.enrol`."""
+        """Return the staff member for a subject, enrolling them if allowed.
+
+        Raises:
+            Refused: `smart.unknown_person`, `smart.login_failed`, or as `records.enrol`.
+        """
         if not 0 < len(subject) <= SUBJECT_CHARS_MAX:
-            raise Refused("smart.login_failed", f"a subject has 1 to {SUBJECT_CHARS_MAX} characters")
+            raise Refused("smart.login_failed", f"the subject must have 1 to {SUBJECT_CHARS_MAX} characters")
         async with self._turn:
             known = await asyncio.to_thread(self._store.person, subject)
             if known is not None:
                 return known
             if not self._enrols:
-                raise Refused("smart.unknown_person", f"nobody has said which practitioner {subject} is")
+                raise Refused("smart.unknown_person", f"the user {subject} is not linked to a practitioner")
             return await self._enrol(subject, name[:NAME_CHARS_MAX])
 
     def everybody(self) -> list[tuple[bytes, str]]:
-        """Who works here, and what they are called. Blocks for the disk."""
+        """Return each staff member's practitioner id and name. Blocks on disk I/O."""
         return [(one.practitioner, one.name or one.subject) for one in self._store.people()]
 
     async def _enrol(self, subject: str, name: str) -> Person:

@@ -1,7 +1,7 @@
-"""Who subscribed, after the token that they came with has ended.
+"""Authorise subscribers after their original access token has expired.
 
-A person is there as long as a login of theirs through the same application stands; a service as long as it is
-registered for the practitioner in whose name it reads. Both ask in a session of their own, as they do with a token.
+A user stays authorised while they have an active login through the same application. A backend service stays
+authorised while it is registered for the same practitioner.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from consilium.gateway.smart.store import Store
 from consilium.ledger.errors import Refused
 
 GONE: Final = ("identity.", "session")
-"""So begin the codes with which the ledger lets somebody in no more."""
+"""The prefixes of ledger errors that mean that a user's access has ended."""
 
 
 class Standing:
-    """Implements `subscribers.Subscribers`."""
+    """Implements `subscribers.Subscribers` with the login store and the client registry."""
 
     def __init__(self, clients: Clients, store: Store, shifts: Shifts) -> None:
         self._clients = clients
@@ -29,18 +29,18 @@ class Standing:
         self._shifts = shifts
 
     def client_of(self, token: str) -> str:
-        """See `Subscribers`. Raises Refused `gateway.unauthorised`."""
+        """Return the client id to which a token was issued. Raises Refused `gateway.unauthorised`."""
         known = self._store.token(token)
         if known is None:
-            raise Refused("gateway.unauthorised", "the token is unknown, or has ended")
+            raise Refused("gateway.unauthorised", "the token is unknown or has expired")
         return known.grant.client
 
     def stands(self, who: Subscriber) -> bool:
-        """See `Subscribers`."""
+        """Return whether the subscriber still has an active login or registration."""
         return self._scope(who) is not None
 
     async def again(self, who: Subscriber) -> Asker | None:
-        """See `Subscribers`."""
+        """Return a current requester for the subscriber, or None if their access has ended."""
         scope, client = self._scope(who), self._clients.find(who.client)
         if scope is None or client is None:
             return None
@@ -61,7 +61,7 @@ class Standing:
         )
 
     def _scope(self, who: Subscriber) -> str | None:
-        """What they may do, in SMART's words; None where they may do nothing any more."""
+        """Return the subscriber's current scope, or None if their access has ended."""
         client = self._clients.find(who.client)
         if client is None:
             return None

@@ -1,11 +1,9 @@
-"""Who is whom, and which tokens stand: one file beside the node's keys, mode 0600.
+"""The login database: staff, session keys, grants and tokens, in one file with mode 0600.
 
-A *grant* is what came of one login through one application, or of one service that proved itself: for whom, for which
-purpose, for which patient, until when. Its tokens are random; the file has their SHA-256, and seals the keys of shifts
-and of people to the institution's wallet. What is asked at every request is answered from memory.
+A *grant* is the result of one login through one application, or of one service authentication. Tokens are stored as
+SHA-256 digests, and private keys are encrypted to the institution's wallet. Token lookups are served from memory.
 
-A refresh token is good once. Who brings one again has a copy that somebody stole, or was stolen from: nobody can tell
-which, so all tokens of the grant end (RFC 9700, section 4.14.2).
+Refresh tokens are single-use. Reuse indicates theft, so it revokes the whole grant (RFC 9700, section 4.14.2).
 """
 
 from __future__ import annotations
@@ -25,12 +23,12 @@ from consilium.runtime.files import SECRET_MODE
 STORE_FILE: Final = "logins.sqlite"
 LOCK_TIMEOUT_S: Final = 10.0
 GRANTS_MAX: Final = 20_000
-"""Logins that stand at the same time."""
+"""The maximum number of active grants."""
 GRANTS_PER_PERSON_MAX: Final = 64
-"""Of somebody who has so many, the oldest ends for a new one."""
+"""At this limit, a new grant revokes the person's oldest."""
 STAFF_MAX: Final = 100_000
 SEEN_MAX: Final = 100_000
-"""Assertions that were used and have not ended: further ones are refused until some have."""
+"""The maximum number of used, unexpired assertions. Further ones are rejected until some expire."""
 
 ACCESS: Final = "access"
 REFRESH: Final = "refresh"
@@ -56,8 +54,10 @@ CREATE TABLE IF NOT EXISTS seen (digest BLOB PRIMARY KEY, until_ms INTEGER NOT N
 
 
 class Person(NamedTuple):
-    """Somebody of the institution: `subject` as the login names them, and the practitioner (16 bytes) on the ledger.
-    `sealed` is the root of the wallet that founded it, where this endpoint did."""
+    """A staff member: their login `subject` and practitioner id (16 bytes).
+
+    `sealed` is the encrypted root of their wallet, if this endpoint enrolled them.
+    """
 
     subject: str
     practitioner: bytes
@@ -66,7 +66,7 @@ class Person(NamedTuple):
 
 
 class Shift(NamedTuple):
-    """A session key that speaks for a practitioner: its public key, and the sealed root of its wallet."""
+    """A practitioner's session key: its public key and the encrypted root of its wallet."""
 
     key: bytes
     practitioner: bytes
@@ -75,8 +75,10 @@ class Shift(NamedTuple):
 
 
 class Grant(NamedTuple):
-    """See the module. `subject` and `name` are the person's, empty for a service; `login` and `browser` are what the
-    hospital's login calls them and their session there (`sub` and `sid`), by which it says that they have left."""
+    """One authorisation of a client. `subject` and `name` are empty for a backend service.
+
+    `login` and `browser` are the identity provider's `sub` and `sid`, used to match a logout.
+    """
 
     id: bytes
     client: str
@@ -91,7 +93,7 @@ class Grant(NamedTuple):
 
 
 class Token(NamedTuple):
-    """What is known of a token. `scope` may be narrower than its grant's."""
+    """A stored token. `scope` may be narrower than its grant's."""
 
     digest: bytes
     grant: Grant
@@ -103,12 +105,12 @@ class Token(NamedTuple):
 
 
 def digest(token: str) -> bytes:
-    """By which a token is kept (32 bytes)."""
+    """Return the SHA-256 digest under which a token is stored."""
     return hashlib.sha256(token.encode("utf-8", "surrogatepass")).digest()
 
 
 class _Known:
-    """Grants by id, tokens by digest, and which tokens a grant has: what stands in the file, in memory."""
+    """The in-memory copy of the stored grants and tokens."""
 
     def __init__(self) -> None:
         self.grants: dict[bytes, Grant] = {}
@@ -130,8 +132,7 @@ class _Known:
 
 
 class Store:
-    """See the module. Methods that write block for the disk, and may be called from any thread. All raise Refused
-    `smart.store_unusable`."""
+    """The login database. Methods are thread-safe, may block on disk I/O, and raise Refused `smart.store_unusable`."""
 
     def __init__(self, folder: Path, clock_ms: Callable[[], int]) -> None:
         self._path = folder / STORE_FILE
@@ -149,14 +150,14 @@ class Store:
         self.sweep()
 
     def close(self) -> None:
-        """Give the file back."""
+        """Close the database."""
         with self._turn:
             self._disk.close()
 
-    # --- people ---
+    # --- staff --------------------------------------------------------------------------------------------------------
 
     def person(self, subject: str) -> Person | None:
-        """Who somebody is whom the login names."""
+        """Return the staff member with this subject, or None."""
         with self._changing() as disk:
             row = disk.execute(
                 "SELECT subject, practitioner, name, sealed FROM staff WHERE subject = ?", (subject,)
@@ -164,7 +165,7 @@ class Store:
         return None if row is None else Person(*row)
 
     def people(self) -> list[Person]:
-        """All who are known, by their subjects."""
+        """Return all staff members, ordered by subject."""
         with self._changing() as disk:
             rows = disk.execute(
                 "SELECT subject, practitioner, name, sealed FROM staff ORDER BY subject"
@@ -172,25 +173,25 @@ class Store:
         return [Person(*row) for row in rows]
 
     def put_person(self, person: Person) -> None:
-        """Say who somebody is; what was said before no longer holds, and their tokens end."""
+        """Add or replace a staff member, and revoke their existing tokens."""
         with self._changing() as disk:
             (count,) = disk.execute("SELECT count(*) FROM staff").fetchone()
             if count >= STAFF_MAX:
-                raise Refused("smart.busy", f"at most {STAFF_MAX} people are known")
+                raise Refused("smart.busy", f"at most {STAFF_MAX} staff members can be registered")
             disk.execute("INSERT OR REPLACE INTO staff VALUES (?, ?, ?, ?)", person)
             self._end_all(disk, [one for one in self._known.grants.values() if one.subject == person.subject])
 
     def forget_person(self, subject: str) -> bool:
-        """Take somebody out, and end their tokens. Whether there was such a person."""
+        """Delete a staff member and revoke their tokens. Return whether they existed."""
         with self._changing() as disk:
             found = disk.execute("DELETE FROM staff WHERE subject = ?", (subject,)).rowcount > 0
             self._end_all(disk, [one for one in self._known.grants.values() if one.subject == subject])
         return found
 
-    # --- shifts ---
+    # --- session keys -------------------------------------------------------------------------------------------------
 
     def shifts(self, practitioner: bytes) -> list[Shift]:
-        """Those of a practitioner that have not ended, the one that lasts longest first."""
+        """Return a practitioner's unexpired session keys, latest expiry first."""
         with self._changing() as disk:
             rows = disk.execute(
                 "SELECT key, practitioner, sealed, until_ms FROM shift WHERE practitioner = ? AND until_ms > ? "
@@ -200,20 +201,22 @@ class Store:
         return [Shift(*row) for row in rows]
 
     def put_shift(self, shift: Shift) -> None:
-        """Keep a session key."""
+        """Store a session key."""
         with self._changing() as disk:
             disk.execute("INSERT INTO shift VALUES (?, ?, ?, ?)", shift)
 
     def forget_shift(self, key: bytes) -> None:
-        """Destroy a session key."""
+        """Delete a session key."""
         with self._changing() as disk:
             disk.execute("DELETE FROM shift WHERE key = ?", (key,))
 
     # --- grants and tokens ---
 
     def add_tokens(self, grant: Grant, tokens: dict[str, tuple[str, str, int]], spent: Token | None) -> None:
-        """Keep the tokens of a grant, by their kind: the token, its scope, its end; and the grant, if it is a new one.
-        `spent` is the refresh token that was given for them. Raises Refused `smart.busy`."""
+        """Store tokens, and their grant if it is new. Raises Refused `smart.busy`.
+
+        `tokens` maps each kind to a token, scope and expiry. `spent` is the refresh token that was exchanged.
+        """
         with self._changing() as disk:
             if grant.id not in self._known.grants:
                 self._begin(disk, grant)
@@ -228,21 +231,21 @@ class Store:
                 self._known.keep_token(kept)
 
     def token(self, token: str) -> Token | None:
-        """What a token stands for, from memory; one that has ended is not known."""
+        """Look up a token in memory. Return None if it is unknown or has expired."""
         found = self._known.tokens.get(digest(token))
         return None if found is None or found.until_ms <= self._clock_ms() else found
 
     def grants_of(self, practitioner: bytes) -> list[Grant]:
-        """Those that stand, from memory."""
+        """Return a practitioner's active grants, from memory."""
         return [one for one in self.standing() if one.practitioner == practitioner]
 
     def standing(self) -> list[Grant]:
-        """All that stand, from memory."""
+        """Return all active grants, from memory."""
         now_ms = self._clock_ms()
         return [one for one in list(self._known.grants.values()) if one.until_ms > now_ms]
 
     def end_token(self, token: Token) -> None:
-        """End one token; with the last one, its grant."""
+        """Revoke a token, and its grant if no other token remains."""
         with self._changing() as disk:
             disk.execute("DELETE FROM token WHERE digest = ?", (token.digest,))
             self._known.tokens.pop(token.digest, None)
@@ -252,13 +255,15 @@ class Store:
                 self._end_all(disk, [token.grant])
 
     def end(self, grant: Grant) -> None:
-        """End a grant, with all of its tokens."""
+        """Revoke a grant and all its tokens."""
         with self._changing() as disk:
             self._end_all(disk, [grant])
 
     def leave(self, login: str, browser: str) -> set[bytes]:
-        """End what came of the logins of somebody, or of one session of theirs at the hospital's login: what is empty
-        is not known. Returns the practitioners."""
+        """Revoke the grants that match a logout's `sub` and `sid`, either of which may be empty.
+
+        Return their practitioners.
+        """
         with self._changing() as disk:
             left = [
                 one
@@ -273,20 +278,19 @@ class Store:
     # --- assertions ---
 
     def see(self, client: str, jti: str, until_ms: int) -> bool:
-        """Note an assertion's id. Whether it is a new one. Raises Refused `smart.busy`."""
+        """Record an assertion's `jti`, and return whether it is new. Raises Refused `smart.busy`."""
         name = hashlib.sha256(f"{len(client)}:{client}{jti}".encode("utf-8", "surrogatepass")).digest()
         with self._changing() as disk:
             disk.execute("DELETE FROM seen WHERE until_ms <= ?", (self._clock_ms(),))
             if disk.execute("SELECT 1 FROM seen WHERE digest = ?", (name,)).fetchone():
                 return False
             if disk.execute("SELECT count(*) FROM seen").fetchone()[0] >= SEEN_MAX:
-                raise Refused("smart.busy", f"at most {SEEN_MAX} assertions within their time")
+                raise Refused("smart.busy", f"the limit of {SEEN_MAX} unexpired assertions is reached")
             disk.execute("INSERT INTO seen VALUES (?, ?)", (name, until_ms))
         return True
 
     def sweep(self) -> set[bytes]:
-        """Destroy what has ended, and learn what another process has changed, such as a command. Returns the
-        practitioners of whom a login ended."""
+        """Delete expired rows and load other processes' changes. Return the practitioners whose grants ended."""
         now_ms = self._clock_ms()
         self._learn()
         with self._changing() as disk:
@@ -304,7 +308,7 @@ class Store:
             self._end_all(disk, ended)
         return {one.practitioner for one in ended}
 
-    # --- within ---
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     def _learn(self) -> None:
         with self._changing() as disk:
@@ -321,14 +325,14 @@ class Store:
             ):
                 if (grant := known.grants.get(granted)) is not None:
                     known.keep_token(Token(name, grant, kind, scope, since_ms, until_ms, bool(used)))
-            # in one step: requests are answered meanwhile
+            # Swap in one step, because other threads keep reading.
             self._known, self._version = known, version
 
     def _begin(self, disk: sqlite3.Connection, grant: Grant) -> None:
         own = [one for one in self._known.grants.values() if one.practitioner == grant.practitioner]
         self._end_all(disk, own[: max(0, len(own) - GRANTS_PER_PERSON_MAX + 1)])
         if len(self._known.grants) >= GRANTS_MAX:
-            raise Refused("smart.busy", f"at most {GRANTS_MAX} logins stand at the same time")
+            raise Refused("smart.busy", f"at most {GRANTS_MAX} logins can be active at the same time")
         disk.execute("INSERT INTO granted VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", grant)
         self._known.keep_grant(grant)
 
@@ -352,5 +356,5 @@ class Store:
 
 
 def new_grant_id() -> bytes:
-    """A fresh random id (16 bytes)."""
+    """Return a random grant id (16 bytes)."""
     return secrets.token_bytes(16)

@@ -1,7 +1,4 @@
-"""What applications ask about tokens (introspection), and how they end them (revocation).
-
-Source: RFC 7662, RFC 7009.
-"""
+"""The token introspection (RFC 7662) and revocation (RFC 7009) endpoints."""
 
 from __future__ import annotations
 
@@ -25,7 +22,7 @@ class Introspection(IntrospectionEndpoint):
         return None if found is None else KnownToken(found)
 
     def check_permission(self, token: KnownToken, client: KnownClient, request: Request) -> bool:
-        """Its own tokens; everybody's where it is registered to check them."""
+        """Allow a client to introspect its own tokens, or any token if it is registered for that."""
         return client.client.checks or token.check_client(client)
 
     def introspect_token(self, token: KnownToken) -> dict[str, Any]:
@@ -55,7 +52,7 @@ class Revocation(RevocationEndpoint):
         return None if found is None else KnownToken(found)
 
     def revoke_token(self, token: KnownToken, request: Request) -> None:
-        """An access token ends by itself, a refresh token with all that came of the login."""
+        """Revoke an access token alone, or a refresh token together with its whole grant."""
         if token.token.kind == ACCESS:
             self.server.store.end_token(token.token)
         else:

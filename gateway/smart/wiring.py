@@ -1,4 +1,4 @@
-"""Everything about logins put together, for as long as the endpoint runs.
+"""Assemble the SMART authorisation server for the endpoint's lifetime.
 
 async with opened(settings, institution, hospital, fhir="https://…/fhir", host="127.0.0.1") as smart:
     app.add_routes(smart.routes)
@@ -51,9 +51,11 @@ _log = structlog.get_logger("gateway")
 
 @dataclass(frozen=True, slots=True)
 class Smart:
-    """What the endpoint needs of it: whom tokens stand for (`at_portal`: those of the portal alone), who is known, the
-    routes of logins, what is said of them in the CapabilityStatement, and whose pages may call. `sweeping` ends logins,
-    and must go on."""
+    """The SMART components that the endpoint uses.
+
+    `at_portal` accepts only the portal's tokens. `sweeping` is the task that ends expired logins, and must keep
+    running.
+    """
 
     askers: TokenAskers
     at_portal: TokenAskers
@@ -76,9 +78,11 @@ async def opened(
     pages: Sequence[str] = (),
     named: Named = lambda practitioner, name: None,
 ) -> AsyncIterator[Smart]:
-    """See the module. `institution` is the institution's session at its own node, `fhir` the endpoint's public address,
-    `host` what it listens on, `pages` the addresses of the node's portal; `named` as `Staff` has it. Raises Refused
-    `smart.*`, `config.*`."""
+    """Start the SMART server and yield its components.
+
+    `fhir` is the endpoint's public URL, `host` its listening address, and `pages` the portal's URLs. `named` is
+    passed to `Staff`. Raises Refused `smart.*`, `config.*`.
+    """
     folder = hospital.folder
     place = Place(fhir.rstrip("/"))
     clients = Clients(folder, pages)
@@ -122,7 +126,7 @@ async def opened(
 
 
 class _Nobody:
-    """Implements `provider.Provider` where no login is set up."""
+    """A `Provider` that raises `smart.no_login`, used if no identity provider is configured."""
 
     async def address(self, attempt: Attempt) -> str:
         raise Refused("smart.no_login")
@@ -150,7 +154,7 @@ def _provider(settings: LoginSettings, fetcher: Fetcher, place: Place, host: str
 
 
 def _signing_key(path: Path) -> RSAKey:
-    """By which applications know who logged in; made at the first start."""
+    """Load the ID token signing key, generating it on first start."""
     if not path.exists():
         made = RSAKey.generate_key(SIGNING_BITS, auto_kid=True)
         create_secret(path, msgspec.json.encode(made.as_dict(private=True)).decode())

@@ -1,6 +1,6 @@
-"""Words that stand for something for a few minutes: codes, launches, logins that somebody has begun.
+"""An in-memory map for short-lived secrets: authorisation codes, launches and pending logins.
 
-They are in memory, under their digests. After a restart one begins again.
+Keys are stored as digests. Entries are lost on restart.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class Words(Generic[T]):
-    """`words_max` of them, `called` what they are in a refusal."""
+    """A map of up to `words_max` expiring entries. `called` names them in error messages."""
 
     def __init__(self, called: str, words_max: int, clock_ms: Callable[[], int]) -> None:
         self._called = called
@@ -24,7 +24,7 @@ class Words(Generic[T]):
         self._known: dict[bytes, tuple[int, T]] = {}
 
     def add(self, word: str, meaning: T, until_ms: int) -> None:
-        """Raises Refused `smart.busy`."""
+        """Store a value under a secret until `until_ms`. Raises Refused `smart.busy` if the map is full."""
         now_ms = self._clock_ms()
         for ended in [name for name, (end_ms, _) in self._known.items() if end_ms <= now_ms]:
             del self._known[ended]
@@ -33,10 +33,10 @@ class Words(Generic[T]):
         self._known[digest(word)] = (until_ms, meaning)
 
     def find(self, word: str) -> T | None:
-        """What a word stands for, if it has not ended."""
+        """Return the value for a secret, or None if it is unknown or has expired."""
         until_ms, meaning = self._known.get(digest(word), (0, None))
         return meaning if until_ms > self._clock_ms() else None
 
     def forget(self, word: str) -> None:
-        """It was used."""
+        """Remove an entry."""
         self._known.pop(digest(word), None)

@@ -1,7 +1,6 @@
-"""What staff do with applications in the name of their institution (`appkit.staff_actions`), over HTTP, for the
-portal's pages.
+"""Portal routes for the applications' staff actions (`appkit.staff_actions`), run on the institution's behalf.
 
-POST   /staff/desk/APPLICATION/ACT       do it; answers what the application says
+POST   /staff/desk/APPLICATION/ACT       run the action and return its result
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ DESK: Final = f"{ROOT}/desk"
 
 
 def routes(askers: Askers, institution: Session, folder: Path, desks: Desks) -> list[web.RouteDef]:
-    """One for each act. `folder` is the node's."""
+    """Return a route for each staff action. `folder` is the node's folder."""
 
     async def handle(act: Act, request: web.Request) -> web.Response:
         asker = await person(request, askers)

@@ -1,7 +1,7 @@
-"""Emergency declarations that wait for the second person, who opens one on their own device by a short code.
+"""Emergency declarations that await a co-signer, who opens one on their own device with a short code.
 
-What waits is no secret to the institution, and opens nothing: each person signs on their own device, with the key that
-their licence is bound to. The code is random and good for minutes, so whoever has it was told by the first person.
+A pending declaration grants no access: each person signs with the key bound to their licence. The code is random
+and expires within minutes, so only a person who got it from the first signer can use it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from consilium.ledger.errors import Refused
 LIFE_MS: Final = 10 * 60 * 1_000
 WAITING_MAX: Final = 1_000
 LETTERS: Final = "23456789BCDFGHJKLMNPQRSTVWXZ"
-"""None is taken for another, and no word comes of them."""
+"""The code alphabet. It avoids look-alike characters, and has no vowels so that codes cannot spell words."""
 CODE_LETTERS: Final = 8
 BODY_BYTES_MAX: Final = 1_024
 
@@ -31,15 +31,14 @@ Id = Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
 
 
 class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A declaration without the second person, as the ledger writes it, in hexadecimal. `patient` is what the first
-    person calls the patient, where they know."""
+    """A new declaration: its hex-encoded body without the co-signer, and the patient's name if known."""
 
     body: Annotated[str, Meta(pattern="^([0-9a-f]{2})*$", max_length=2 * BODY_BYTES_MAX)]
     patient: Annotated[str, Meta(max_length=200)] = ""
 
 
 class Second(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Who signed with them: the licence, whose it is, the key that it is bound to, and the signature."""
+    """A co-signature: the signer's licence, identity, licence key and signature."""
 
     credential: Id
     identity: Id
@@ -48,7 +47,7 @@ class Second(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Waiting(msgspec.Struct):
-    """`sender` and `name` are the first person, as the institution knows them."""
+    """A pending declaration. `sender` and `name` identify the first signer."""
 
     sender: str
     name: str
@@ -60,7 +59,7 @@ class Waiting(msgspec.Struct):
 
 
 class Declarations:
-    """See the module. In memory: after a restart one begins again."""
+    """The pending declarations. They are held in memory and lost on restart."""
 
     def __init__(self, chain_id: bytes, institution: bytes, clock_ms: Callable[[], int]) -> None:
         self._chain_id = chain_id
@@ -69,7 +68,7 @@ class Declarations:
         self._words = Words[Waiting]("declarations", WAITING_MAX, clock_ms)
 
     def begin(self, sender: bytes, name: str, asked: Asked) -> tuple[str, Waiting]:
-        """The code of a new one. Raises Refused `codec.malformed`, `smart.busy`."""
+        """Store a declaration, and return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
         declared(asked.body)
         code = "".join(secrets.choice(LETTERS) for _ in range(CODE_LETTERS))
         until_ms = self._clock_ms() + LIFE_MS
@@ -78,14 +77,18 @@ class Declarations:
         return code, made
 
     def find(self, code: str) -> Waiting:
-        """Raises Refused `staffroom.unknown_code`."""
+        """Return the declaration with this code. Raises Refused `staffroom.unknown_code`."""
         found = self._words.find(code.upper())
         if found is None:
             raise Refused("staffroom.unknown_code")
         return found
 
     def sign(self, code: str, second: Second) -> None:
-        """Raises Refused `staffroom.unknown_code`, `attestation.not_independent`, `attestation.bad_signature`."""
+        """Verify and attach a co-signature.
+
+        Raises:
+            Refused: `staffroom.unknown_code`, `attestation.not_independent` or `attestation.bad_signature`.
+        """
         found = self.find(code)
         if second.identity == found.sender or found.second not in (None, second):
             raise Refused("attestation.not_independent", second.identity)
@@ -104,6 +107,6 @@ class Declarations:
 
 
 def declared(body: str) -> Declare:
-    """What somebody declares. Raises Refused `codec.*`."""
+    """Decode a declaration and remove any co-signer fields. Raises Refused `codec.*`."""
     found = codec.decode(bytes.fromhex(body), Declare, BODY_BYTES_MAX)
     return msgspec.structs.replace(found, second_credential=None, second=None)

@@ -1,7 +1,6 @@
-"""Sealed files that end by themselves, each under the names of whom it belongs to. The node removes some too, beside
-the endpoint (`erasing`).
+"""A store of encrypted files that expire, keyed by their owners' ids.
 
-Calls block for the disk, and are made in a thread.
+The node's erasure may delete files concurrently from another process. Calls block on disk I/O.
 """
 
 from __future__ import annotations
@@ -23,8 +22,7 @@ _PART: Final = re.compile(r"[0-9a-z-]{1,40}")
 
 
 class Limits(NamedTuple):
-    """A file is gone `life_s` after it was last written. `files_max` are there at most, `own_max` under one first
-    name."""
+    """A store's limits. Files expire `life_s` after their last write. `own_max` is the limit per owner."""
 
     life_s: int
     bytes_max: int
@@ -33,7 +31,7 @@ class Limits(NamedTuple):
 
 
 class Shelf:
-    """`wallet` is the institution's."""
+    """A folder of expiring files, encrypted to the institution's `wallet`."""
 
     def __init__(
         self, folder: Path, wallet: Wallet, limits: Limits, clock_s: Callable[[], float] = wall_s
@@ -43,10 +41,10 @@ class Shelf:
         self._limits = limits
         self._clock_s = clock_s
         self.turn: Final = threading.RLock()
-        """Held by whoever reads something in order to write it anew."""
+        """Hold this lock during a read-modify-write."""
 
     def put(self, names: tuple[str, ...], value: bytes) -> None:
-        """Keep something, in place of what was there. Raises Refused `staffroom.full`."""
+        """Create or replace a file. Raises Refused `staffroom.full`."""
         _, bytes_max, own_max, files_max = self._limits
         if len(value) > bytes_max:
             raise Refused("staffroom.full", f"{len(value)} bytes; the limit is {bytes_max}")
@@ -54,13 +52,15 @@ class Shelf:
             found = self.names()
             own = sum(one[0] == names[0] for one in found)
             if names not in found and (len(found) >= files_max or own >= own_max):
-                raise Refused("staffroom.full", f"{own_max} of one person, {files_max} in all")
+                raise Refused(
+                    "staffroom.full", f"the limits are {own_max} per person and {files_max} in total"
+                )
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             sealed = boxes.seal_to(self._wallet.encryption_public, value)
             write_atomically(self._place(names), sealed, SECRET_MODE)
 
     def find(self, names: tuple[str, ...]) -> bytes | None:
-        """What lies under these names, if it has not ended."""
+        """Return a file's decrypted contents, or None if it is missing or has expired."""
         place = self._place(names)
         with self.turn:
             if self._has_ended(place):
@@ -68,20 +68,18 @@ class Shelf:
             try:
                 sealed = read_bounded(place, self._limits.bytes_max + boxes.BOX_OVERHEAD_BYTES)
             except Refused as refusal:
-                if (
-                    refusal.code == "config.missing"
-                ):  # an erasure took it away this moment, in another process
+                if refusal.code == "config.missing":  # An erasure in another process has just deleted it.
                     return None
                 raise
         return boxes.open_sealed(self._wallet.encryption, sealed)
 
     def drop(self, names: tuple[str, ...]) -> None:
-        """It is not needed any more."""
+        """Delete a file if it exists."""
         with self.turn:
             self._place(names).unlink(missing_ok=True)
 
     def names(self) -> set[tuple[str, ...]]:
-        """Of all that is there; what has ended is removed."""
+        """Return the keys of all files, deleting the expired ones."""
         if not self._folder.is_dir():
             return set()
         found = set()
@@ -97,7 +95,7 @@ class Shelf:
         return found
 
     def _has_ended(self, place: Path) -> bool:
-        """Or was never there, or is gone."""
+        """Return whether a file has expired or does not exist."""
         try:
             return place.stat().st_mtime + self._limits.life_s < self._clock_s()
         except FileNotFoundError:
@@ -105,5 +103,5 @@ class Shelf:
 
     def _place(self, names: tuple[str, ...]) -> Path:
         if not all(map(_PART.fullmatch, names)):
-            raise ValueError(f"no names of a file: {names}")
+            raise ValueError(f"invalid file name parts: {names}")
         return self._folder / (".".join(names) + SUFFIX)

@@ -1,4 +1,4 @@
-"""What staff left here about a patient, destroyed once the ledger erased them: by itself it would end days later."""
+"""Delete staff drafts and handovers about erased patients, without waiting for them to expire."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _ID: Final = re.compile(r"\b[0-9a-f]{32}\b")
 
 
 def clear_erased(folder: Path, wallet: Wallet, is_erased: Callable[[bytes], bool]) -> None:
-    """`folder` is for the endpoint's files. Blocks for the disk."""
+    """Delete the items about erased patients from the endpoint's `folder`. Blocks on disk I/O."""
 
     def names_erased(text: str) -> bool:
         return any(is_erased(bytes.fromhex(one)) for one in _ID.findall(text))
@@ -27,7 +27,7 @@ def clear_erased(folder: Path, wallet: Wallet, is_erased: Callable[[bytes], bool
     for name, limits in ((patients.FOLDER, patients.LIMITS), (unfinished.FOLDER, unfinished.LIMITS)):
         shelf = Shelf(folder / name, wallet, limits)
         for names in shelf.names():
-            # what is not about one patient may name some, as a handover does that is being written
+            # A draft that is not keyed by a patient, such as a handover, may mention patients in its text.
             about = names[-1] if _ID.fullmatch(names[-1]) else _read(shelf, names).decode()
             if names_erased(about):
                 shelf.drop(names)
@@ -43,7 +43,7 @@ def clear_erased(folder: Path, wallet: Wallet, is_erased: Callable[[bytes], bool
 
 
 def _read(shelf: Shelf, names: tuple[str, ...]) -> bytes:
-    """Empty where it has ended meanwhile, or was sealed to another key: then it ends by itself."""
+    """Return a file's contents, or empty bytes if it has expired or cannot be decrypted. Such a file expires later."""
     try:
         return shelf.find(names) or b""
     except Refused:

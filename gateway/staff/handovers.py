@@ -1,7 +1,7 @@
-"""What one shift tells the next: a line for each patient, from one person to another, who confirms it.
+"""Shift handovers: one note per patient, sent to a colleague who confirms receipt.
 
-It is talk between colleagues, and no record: what has to stay is written into the patient's chart. So it stays within
-the institution, and is gone after days.
+Handovers are not medical records. They stay within the institution and expire after days, so anything permanent
+belongs in the chart.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Id = Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
 
 
 class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the next one must know of a patient. `name` is what the patient was called in the chart."""
+    """A handover note about one patient. `name` is the patient's name from the chart."""
 
     patient: Id
     name: Annotated[str, Meta(max_length=200)]
@@ -30,14 +30,14 @@ class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """To whom, and what."""
+    """A request to hand patients over to a colleague."""
 
     to: Id
     lines: Annotated[list[Line], Meta(min_length=1, max_length=64)]
 
 
 class Handover(msgspec.Struct, frozen=True):
-    """`confirmed_ms` is None until the next one has read it."""
+    """A stored handover. `confirmed_ms` is None until the recipient confirms it."""
 
     id: str
     giver: str
@@ -48,14 +48,16 @@ class Handover(msgspec.Struct, frozen=True):
 
 
 class Handovers:
-    """Calls block for the disk."""
+    """The handover store. Calls block on disk I/O."""
 
     def __init__(self, shelf: Shelf) -> None:
         self._shelf = shelf
 
     def give(self, giver: bytes, asked: Asked, now_ms: int) -> Handover:
-        """Who heard no answer hands over again: what nobody has read yet is there once. Raises Refused
-        `staffroom.full`."""
+        """Store a handover. Resending an identical unconfirmed one returns the original.
+
+        Raises Refused `staffroom.full`.
+        """
         said = (giver.hex(), asked.to, None, asked.lines)
         with self._shelf.turn:
             for one in self.of(giver):
@@ -66,11 +68,11 @@ class Handovers:
         return made
 
     def confirm(self, taker: bytes, identifier: str, now_ms: int) -> Handover:
-        """The next one has read it. Raises Refused `gateway.not_found`."""
+        """Record that the recipient has read a handover. Raises Refused `gateway.not_found`."""
         with self._shelf.turn:
             found = next((one for one in self.of(taker) if one.id == identifier), None)
             if found is None or found.taker != taker.hex():
-                raise Refused("gateway.not_found", "nobody handed this over to you, or it is over")
+                raise Refused("gateway.not_found", "this handover was not sent to you, or has expired")
             if found.confirmed_ms is not None:
                 return found
             confirmed = msgspec.structs.replace(found, confirmed_ms=now_ms)
@@ -78,7 +80,7 @@ class Handovers:
         return confirmed
 
     def of(self, person: bytes) -> list[Handover]:
-        """What somebody gave and was given, newest first."""
+        """Return the handovers that a person sent or received, newest first."""
         names = [one for one in self._shelf.names() if person.hex() in one[:2]]
         found = [raw for raw in map(self._shelf.find, names) if raw is not None]
         handovers = [msgspec.json.decode(raw, type=Handover) for raw in found]

@@ -1,4 +1,4 @@
-"""Whom somebody had to do with in this shift: the list that they hand over from, at any computer of the institution."""
+"""Each practitioner's list of patients seen in the current shift, from which they prepare a handover."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ LIMITS: Final = Limits(life_s=16 * 3_600, bytes_max=1_024, own_max=200, files_ma
 
 
 class Attended(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A patient (hexadecimal), what they were called in the chart, and for which purpose it was opened: empty for
-    treatment."""
+    """A patient seen in this shift: hexadecimal id, name, and the purpose of access (empty for treatment)."""
 
     id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     name: Annotated[str, Meta(max_length=200)]
@@ -23,17 +22,17 @@ class Attended(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Patients:
-    """Calls block for the disk."""
+    """The store of per-shift patient lists. Calls block on disk I/O."""
 
     def __init__(self, shelf: Shelf) -> None:
         self._shelf = shelf
 
     def attend(self, practitioner: bytes, patient: Attended) -> None:
-        """Raises Refused `staffroom.full`."""
+        """Add a patient to a practitioner's list. Raises Refused `staffroom.full`."""
         self._shelf.put((practitioner.hex(), patient.id), msgspec.json.encode(patient))
 
     def of(self, practitioner: bytes) -> list[Attended]:
-        """By name."""
+        """Return a practitioner's patients, sorted by name."""
         own = [names for names in self._shelf.names() if names[0] == practitioner.hex()]
         found = [raw for raw in map(self._shelf.find, own) if raw is not None]
         patients = [msgspec.json.decode(raw, type=Attended) for raw in found]

@@ -1,17 +1,17 @@
-"""What staff leave at their institution, over HTTP, for the portal's pages.
+"""Portal routes for the staff workspace.
 
-POST   /staff/declarations               an emergency that waits for a second person; answers its code
-GET    /staff/declarations/CODE          what the second person is to sign: the code is enough
-POST   /staff/declarations/CODE          their signature
-GET    /staff/unfinished[/ABOUT]         what one was writing
-POST   /staff/unfinished/ABOUT           keep it
-DELETE /staff/unfinished/ABOUT?after=N   it is finished, with version N
-GET    /staff/patients                   whom one had to do with in this shift
-POST   /staff/patients                   one more
-GET    /staff/handovers                  what one gave and was given
-POST   /staff/handovers                  hand patients over
-POST   /staff/handovers/ID/confirmed     one has read it
-GET    /staff/people                     whom one can hand over to
+POST   /staff/declarations               start an emergency declaration and get its code
+GET    /staff/declarations/CODE          get the declaration to co-sign; needs only the code
+POST   /staff/declarations/CODE          add the co-signature
+GET    /staff/unfinished[/ABOUT]         list or read your drafts
+POST   /staff/unfinished/ABOUT           save a draft
+DELETE /staff/unfinished/ABOUT?after=N   delete version N of a draft
+GET    /staff/patients                   list your patients in this shift
+POST   /staff/patients                   add a patient to that list
+GET    /staff/handovers                  list handovers sent and received
+POST   /staff/handovers                  send a handover
+POST   /staff/handovers/ID/confirmed     confirm a handover
+GET    /staff/people                     list your colleagues
 """
 
 from __future__ import annotations
@@ -42,23 +42,26 @@ from consilium.runtime.rate_limit import RateLimiter
 
 ROOT: Final = "/staff"
 CODES_PER_MINUTE_MAX: Final = 6_000
-"""From one address: behind a proxy that may be a whole hospital, where each page that waits asks once a second. Whoever
-guesses finds one of 28⁸ codes in ten minutes with a chance of one in six million."""
+"""The rate limit per IP address.
+
+A whole hospital may share one proxy, and each waiting page polls once a second. At this rate, the chance of
+guessing one of the 28⁸ codes in ten minutes is one in six million.
+"""
 VERSION_DIGITS_MAX: Final = 15
 
 People = Callable[[], Iterable[tuple[bytes, str]]]
-"""Who works here, and what they are called; blocks for the disk."""
+"""Returns each staff member's id and name. It blocks on disk I/O."""
 
 
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A text to keep. `after` is as `Unfinished.keep` has it."""
+    """A request to save a draft. `after` is the version that the writer last saw."""
 
     text: Annotated[str, Meta(max_length=unfinished.TEXT_BYTES_MAX)]
     after: Annotated[int, Meta(ge=0)]
 
 
 class Staffroom:
-    """Handles the requests. `institution` is its own session at its node, `folder` is for the endpoint's files."""
+    """Handles the staff workspace's requests. `folder` is the endpoint's folder."""
 
     def __init__(self, askers: Askers, institution: Session, folder: Path, people: People) -> None:
         self._askers = askers
@@ -75,7 +78,7 @@ class Staffroom:
         self._patients = Patients(shelf(patients.FOLDER, patients.LIMITS))
 
     def routes(self) -> list[web.RouteDef]:
-        """All of these."""
+        """Return the routes."""
         code, about = f"{ROOT}/declarations/{{code}}", f"{ROOT}/unfinished/{{about:[0-9a-z-]{{1,40}}}}"
         return [
             web.post(f"{ROOT}/declarations", self._declare),
@@ -113,9 +116,9 @@ class Staffroom:
 
     def _require_pace(self, request: web.Request) -> None:
         if wait_s := math.ceil(self._limiter.take(request.remote)):
-            raise Refused("gateway.too_often", f"again in {wait_s} s")
+            raise Refused("gateway.too_often", f"try again in {wait_s} s")
 
-    # --- what one was writing ---
+    # --- drafts -------------------------------------------------------------------------------------------------------
 
     async def _all_unfinished(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
@@ -136,11 +139,13 @@ class Staffroom:
         asker = await self._person(request)
         about, after = request.match_info["about"], request.query.get("after", "")
         if not (after.isascii() and after.isdigit() and len(after) <= VERSION_DIGITS_MAX):
-            raise Refused("gateway.bad_request", "after: the version that was seen last, 0 for none")
+            raise Refused(
+                "gateway.bad_request", "after: expected the version that you last saw, or 0 for none"
+            )
         await asyncio.to_thread(self._unfinished.drop, asker.session.identity, about, int(after))
         return answered({})
 
-    # --- handing over ---
+    # --- handovers ----------------------------------------------------------------------------------------------------
 
     async def _attended(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
@@ -161,7 +166,7 @@ class Staffroom:
         asked = await read_value(request, handovers.Asked)
         people = await asyncio.to_thread(self._people)
         if asked.to == asker.session.identity.hex() or asked.to not in {who.hex() for who, _ in people}:
-            raise Refused("gateway.bad_request", "to: nobody else of this institution")
+            raise Refused("gateway.bad_request", "to: expected a colleague at this institution")
         give = self._handovers.give
         return answered(await asyncio.to_thread(give, asker.session.identity, asked, self._clock_ms()), 201)
 
@@ -171,9 +176,9 @@ class Staffroom:
         return answered(await asyncio.to_thread(confirm, asker.session.identity, identifier))
 
     def _take_over(self, taker: bytes, identifier: str) -> Handover:
-        """Who takes patients over hands them over in turn."""
+        """Confirm a handover, and add its patients to the recipient's list."""
         confirmed = self._handovers.confirm(taker, identifier, self._clock_ms())
-        with suppress(Refused):  # a list that is full keeps nobody from taking over
+        with suppress(Refused):  # A full patient list must not block the handover.
             for line in confirmed.lines:
                 self._patients.attend(taker, Attended(line.patient, line.name))
         return confirmed
@@ -189,7 +194,11 @@ class Staffroom:
 
 
 async def person(request: web.Request, askers: Askers) -> Asker:
-    """Raises Refused `gateway.unauthorised`; `gateway.denied` to a program, or one that sees a single patient."""
+    """Authenticate a staff member.
+
+    Raises:
+        Refused: `gateway.unauthorised`, or `gateway.denied` for a backend service or a single-patient token.
+    """
     asker = await who_asks(request, askers)
     if asker.automated or asker.patient is not None:
         raise Refused("gateway.denied")

@@ -1,8 +1,8 @@
-"""Whether what somebody has on their screen may still be read, over HTTP, for the portal's pages.
+"""A route that lets the portal check whether a displayed chart is still accessible.
 
-GET    /staff/charts/PATIENT             a mark of what the asker has open; empty where the chart is closed
+    GET    /staff/charts/PATIENT             a hash of the open chart, or empty if it is closed
 
-Asking decides nothing and opens nothing: the patient's log gets no line.
+The check opens no chart and adds nothing to the patient's access log.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MARK_BYTES: Final = 16
 
 
 def routes(askers: Askers, charts: Charts) -> list[web.RouteDef]:
-    """All of these."""
+    """Return the chart status route."""
 
     async def handle(request: web.Request) -> web.Response:
         asker = await person(request, askers)
@@ -33,7 +33,7 @@ def routes(askers: Askers, charts: Charts) -> list[web.RouteDef]:
 
 
 def mark_of(chart: OpenChart) -> str:
-    """The same as long as the same records are in the chart, whichever decision opened them."""
+    """Return a hash of a chart's resource versions, independent of the decisions that allowed them."""
     digest = blake2b(digest_size=MARK_BYTES)
     for entry in sorted(f"{one.type}/{one.id}/{one.version}\n" for one in chart):
         digest.update(entry.encode())

@@ -1,7 +1,6 @@
-"""What somebody was writing when their session ended: there again at their next login, for them alone.
+"""Private draft texts that survive the end of a staff member's session.
 
-Each text is about one thing, such as one patient's note. Two windows that write the same text do not silently undo each
-other: who writes says which version they began with.
+Each draft has a subject, such as one patient's note. Version checks stop two windows from overwriting each other.
 """
 
 from __future__ import annotations
@@ -20,8 +19,7 @@ LIMITS: Final = Limits(life_s=7 * 86_400, bytes_max=2 * TEXT_BYTES_MAX, own_max=
 
 
 class Text(msgspec.Struct, frozen=True):
-    """`id` stays the same until the text is finished, `kept_ms` while nobody changes it. So what is recorded of it
-    is the same when it is sent again, and is there once."""
+    """A draft. `id` is stable and `kept_ms` changes only on edits, which makes recording the draft idempotent."""
 
     id: str
     version: int
@@ -30,19 +28,22 @@ class Text(msgspec.Struct, frozen=True):
 
 
 class Unfinished:
-    """Calls block for the disk."""
+    """The store of draft texts. Calls block on disk I/O."""
 
     def __init__(self, shelf: Shelf) -> None:
         self._shelf = shelf
 
     def find(self, practitioner: bytes, about: str) -> Text | None:
-        """What somebody was writing about it."""
+        """Return a practitioner's draft on a subject, or None."""
         raw = self._shelf.find((practitioner.hex(), about))
         return None if raw is None else msgspec.json.decode(raw, type=Text)
 
     def keep(self, practitioner: bytes, about: str, text: str, after: int, now_ms: int) -> Text:
-        """`after` is the version that the writer saw last, 0 where there was none. Raises Refused
-        `staffroom.changed_elsewhere`, `staffroom.full`."""
+        """Save a draft. `after` is the version that the writer last saw, or 0 for a new draft.
+
+        Raises:
+            Refused: `staffroom.changed_elsewhere` or `staffroom.full`.
+        """
         with self._shelf.turn:
             before = self.find(practitioner, about)
             if after != (before.version if before else 0):
@@ -52,8 +53,7 @@ class Unfinished:
         return kept
 
     def drop(self, practitioner: bytes, about: str, after: int) -> None:
-        """It is finished, or not wanted, by who saw the version `after` last. Raises Refused
-        `staffroom.changed_elsewhere`."""
+        """Delete a draft if it is still at version `after`. Raises Refused `staffroom.changed_elsewhere`."""
         with self._shelf.turn:
             before = self.find(practitioner, about)
             if before is not None and after != before.version:
@@ -61,5 +61,5 @@ class Unfinished:
             self._shelf.drop((practitioner.hex(), about))
 
     def of(self, practitioner: bytes) -> list[str]:
-        """What somebody has not finished: patients' ids, and other things that texts are about."""
+        """Return the subjects of a practitioner's drafts, such as patient ids."""
         return sorted(about for who, about in self._shelf.names() if who == practitioner.hex())

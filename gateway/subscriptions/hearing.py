@@ -1,7 +1,6 @@
-"""Hearing of what may be news: the ledger's events by their cursor, and the consents that applications propose.
+"""Queue ledger events and proposed consents for the subscriptions that they may concern.
 
-What concerns a subscription is on the disk before the cursor moves. Whether it is news nobody has asked yet: that is
-asked when it is told.
+Events are stored before the cursor advances. The subscriber's access is checked later, at the time of sending.
 """
 
 from __future__ import annotations
@@ -24,14 +23,14 @@ from consilium.ledger.errors import Refused
 LOST_S: Final = 1.0
 BEGUN_S: Final = 10.0
 KEPT_EVERY: Final = 1_000
-"""After so many events that concern nobody, the cursor is kept all the same."""
+"""The cursor is also saved after this many irrelevant events."""
 SCANNED_S: Final = 1.0
 
 _log = structlog.get_logger("gateway")
 
 
 class Hearing:
-    """`news` is told of each subscription for which something waits. `run` goes on until it is cancelled."""
+    """Follows the event sources. `news` is called with the id of each subscription that gets a queued event."""
 
     def __init__(
         self,
@@ -52,13 +51,15 @@ class Hearing:
         self._scanning = asyncio.Lock()
 
     async def position(self) -> Cursor:
-        """Return the position after the newest committed block. Only later events are news for a subscription that is
-        created now. Raises Refused `gateway.unreachable`."""
+        """Return the cursor after the newest block, at which a new subscription starts.
+
+        Raises `gateway.unreachable`.
+        """
         try:
             async with asyncio.timeout(BEGUN_S):
                 await self._begun.wait()
         except TimeoutError:
-            raise Refused("gateway.unreachable", "the node's events are not heard") from None
+            raise Refused("gateway.unreachable", "the node's event stream is unavailable") from None
         await self.scan()
         try:
             return await self._after_tip()
@@ -69,7 +70,7 @@ class Hearing:
         return Cursor(int((await self._rpc.status())["height"]) + 1, -1)
 
     async def run(self) -> None:
-        """See the class."""
+        """Follow ledger events and proposed consents until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow())
             group.create_task(self._watch())
@@ -94,7 +95,7 @@ class Hearing:
             await asyncio.sleep(LOST_S)
 
     async def _beginning(self) -> Cursor:
-        """Where the events were left; where nobody waits for any, with the next one."""
+        """Return the saved cursor, or the current tip if there are no subscriptions."""
         known = await asyncio.to_thread(self._store.heard)
         if known is not None and self._store.all():
             return known
@@ -103,7 +104,7 @@ class Hearing:
         return begun
 
     async def _hear(self, item: EventAt, passed: int) -> int:
-        """Note an event. Returns how many were passed over since the cursor was kept."""
+        """Queue an event. Return the number of irrelevant events since the cursor was last saved."""
         found = topics.concerns(item.event)
         told = [] if found is None else self._for(found[0], found[1], item.cursor)
         if not told and passed < KEPT_EVERY:
@@ -115,7 +116,7 @@ class Hearing:
         return 0
 
     def _for(self, urls: frozenset[str], patient: bytes, cursor: Cursor | None) -> list[str]:
-        """The subscriptions that something may concern."""
+        """Return the ids of the active subscriptions whose topic and patients match an event."""
         found = []
         for one in self._store.all():
             is_new = cursor is None or Cursor.parse(one.since) < cursor
@@ -137,7 +138,7 @@ class Hearing:
                     _log.warning("gateway.news_not_heard", code=refusal.code, detail=refusal.detail)
 
     async def scan(self) -> None:
-        """Hear of the consents that were proposed since the last time."""
+        """Queue events for the consents proposed since the last scan."""
         async with self._scanning:
             heard = await asyncio.to_thread(self._store.proposals)
             waiting = await asyncio.to_thread(self._drafts.waiting)

@@ -1,4 +1,4 @@
-"""What is kept of subscriptions: how each is, what waits for it, and what it was told."""
+"""The stored data types for subscriptions and their events."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ REQUESTED, ACTIVE, ERROR, OFF = "requested", "active", "error", "off"
 
 
 class Subscription(msgspec.Struct, frozen=True):
-    """`since` is how far events were heard when it was made; `told` counts its events."""
+    """A stored subscription. `since` is the event cursor at its creation, and `told` counts its numbered events."""
 
     id: str
     who: Subscriber
@@ -25,7 +25,7 @@ class Subscription(msgspec.Struct, frozen=True):
 
 
 class Waiting(NamedTuple):
-    """Something of the ledger that may be news for a subscription: nobody has looked yet whether it is."""
+    """A queued event whose visibility to the subscriber has not been checked yet."""
 
     place: int
     patient: bytes
@@ -34,7 +34,7 @@ class Waiting(NamedTuple):
 
 
 class Told(NamedTuple):
-    """An event of a subscription. `focus` is such as `Observation/…`, `about` what it is on the ledger."""
+    """A numbered event. `focus` is a reference such as `Observation/…`, and `about` is its id on the ledger."""
 
     number: int
     patient: bytes

@@ -1,7 +1,7 @@
-"""What the ledger would decide, foreseen by its own rules.
+"""Predict access decisions by running the contract's rules on certified state.
 
-Asking it is logged, and patients see it. So it is asked for nothing that it would deny: a subscription to all charts
-leaves no trace in those that it does not open.
+Real access requests are logged and visible to patients. Predicting them first means that a subscription to all
+charts leaves no trace in the charts that it cannot open.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from consilium.ledger.state import StateReader
 
 
 class Foresight(Protocol):
-    """What sources ask before they look."""
+    """The access predictions that event sources use before they open a chart."""
 
     async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
-        """The records that came in one bundle."""
+        """Return the visible records of a bundle."""
         ...
 
     async def readable(self, asker: Asker, wanted: Sequence[bytes]) -> set[bytes]:
-        """Those records that the asker could read at this moment."""
+        """Return the records that the requester could read now."""
         ...
 
     async def may_see_accounting(self, asker: Asker, patient: bytes) -> bool:
-        """Whether the asker could see who read a patient's records."""
+        """Return whether the requester could read a patient's accounting of disclosures."""
         ...
 
 
@@ -45,12 +45,12 @@ class Ledger:
         self._rpc = rpc
 
     async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
-        """See `Foresight`."""
+        """Return the visible records of a bundle."""
         lines = await records_of(self._rpc, patient)
         return [one.record for one in lines if one.bundle == bundle and one.visible]
 
     async def readable(self, asker: Asker, wanted: Sequence[bytes]) -> set[bytes]:
-        """See `Foresight`."""
+        """Return the records that the requester could read now, without logging a request."""
         session, reader = asker.session, asker.session.identity
         institution = (await session.identity_of(reader)).sponsor or reader
         time_ms = await session.tip_ms()
@@ -78,7 +78,7 @@ class Ledger:
         return found
 
     async def may_see_accounting(self, asker: Asker, patient: bytes) -> bool:
-        """See `Foresight`."""
+        """Return whether the requester could read a patient's accounting, without logging a request."""
         session, reader = asker.session, asker.session.identity
         time_ms, credential = await session.tip_ms(), await credentials.auditor_of(session, reader)
         basis = await CertifiedState(self._rpc).judge(

@@ -1,8 +1,7 @@
-"""Notifications over WebSockets, for applications that nobody can call, such as those in a browser.
+"""The WebSocket channel, for applications that cannot receive webhooks, such as browser apps.
 
-An application asks for a word that is good once, opens a line, and says it there. From then on its notifications go
-over that line; what comes while there is none waits. A line answers nothing: whether the last event arrived, the
-application sees by its number.
+A client obtains a single-use binding token and sends it over the WebSocket. Notifications stay queued while there
+is no connection. They are not acknowledged, so the client must detect losses from the event numbers.
 
 Source: Subscriptions R5 Backport 1.1.0, channels.html#websockets; RFC 6455.
 """
@@ -27,27 +26,27 @@ WORD_S: Final = 60.0
 WORDS_MAX: Final = 10_000
 LINES_MAX: Final = 1_000
 LINE_S: Final = 3_600.0
-"""Then a line is closed, and its application opens another."""
+"""The maximum lifetime of a connection. The client must then reconnect."""
 SILENT_S: Final = 10.0
-"""So long a line may stay open that nobody has said a word on."""
+"""The time allowed for sending a binding token on a new connection."""
 PING_S: Final = 30.0
 SENT_S: Final = 30.0
 MESSAGE_BYTES_MAX: Final = 4_096
 
 
 class Line(web.WebSocketResponse):
-    """One that talks as soon as it is answered, and ends with that."""
+    """A WebSocket response that runs its handler during `prepare`."""
 
     def __init__(self, talk: Callable[[Line], Awaitable[None]]) -> None:
         super().__init__(heartbeat=PING_S, max_msg_size=MESSAGE_BYTES_MAX)
         self._talk = talk
 
     def written_s(self, at_least_s: float) -> float:
-        """How long the answer may take."""
+        """Return the write timeout in seconds, which covers the connection's lifetime."""
         return at_least_s + LINE_S
 
     async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter:
-        """See the class."""
+        """Complete the handshake, then run the handler until the connection ends."""
         is_open = self.prepared
         writer = await super().prepare(request)
         if not is_open:
@@ -56,32 +55,37 @@ class Line(web.WebSocketResponse):
 
 
 class Lines:
-    """`greeting` makes what a subscription hears first, and `bound` is told of each that has a line."""
+    """Manages WebSocket connections.
+
+    `greeting` builds the handshake notification, and `bound` is called after binding.
+    """
 
     def __init__(self, greeting: Callable[[str], Awaitable[bytes]], bound: Callable[[str], None]) -> None:
         self._greeting = greeting
         self._bound = bound
         self._words: dict[str, tuple[float, Sequence[str]]] = {}
-        """Until when each is good, and for which subscriptions."""
+        """Maps each binding token to its expiry and subscriptions."""
         self._open: dict[str, Line] = {}
         self._lines: set[Line] = set()
 
     def word(self, subscriptions: Sequence[str]) -> str:
-        """One by which a line is bound to these subscriptions."""
+        """Issue a single-use binding token for these subscriptions."""
         now_s = monotonic_s()
         self._words = {word: known for word, known in self._words.items() if known[0] > now_s}
         if len(self._words) >= WORDS_MAX:
-            raise Refused("gateway.subscriptions_full", f"at most {WORDS_MAX} lines are asked for at once")
+            raise Refused(
+                "gateway.subscriptions_full", f"at most {WORDS_MAX} binding tokens can be outstanding"
+            )
         word = secrets.token_urlsafe(WORD_BYTES)
         self._words[word] = (now_s + WORD_S, tuple(subscriptions))
         return word
 
     def has(self, subscription: str) -> bool:
-        """Whether somebody listens."""
+        """Return whether a subscription has a connection."""
         return subscription in self._open
 
     async def post(self, subscription: str, body: bytes) -> str:
-        """Send a notification. Empty where it left, else a sentence that says why not."""
+        """Send a notification. Return an empty string on success, or else the reason for the failure."""
         line = self._open.get(subscription)
         try:
             async with asyncio.timeout(SENT_S):
@@ -91,16 +95,16 @@ class Lines:
         except (ConnectionError, TimeoutError):
             if self._open.get(subscription) is line:
                 del self._open[subscription]
-        return "Nobody listens."
+        return "No WebSocket is connected."
 
     async def open(self, request: web.Request) -> web.StreamResponse:
-        """Answer who wants a line. Raises Refused `gateway.subscriptions_full`."""
+        """Accept a WebSocket request. Raises Refused `gateway.subscriptions_full`."""
         if len(self._lines) >= LINES_MAX:
-            raise Refused("gateway.subscriptions_full", f"at most {LINES_MAX} lines are open")
+            raise Refused("gateway.subscriptions_full", f"at most {LINES_MAX} WebSockets can be open")
         return Line(self._talk)
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close all connections."""
         await asyncio.gather(*(line.close(code=WSCloseCode.GOING_AWAY) for line in self._lines))
 
     async def _talk(self, line: Line) -> None:
@@ -130,7 +134,7 @@ class Lines:
                 await line.close()
 
     def _take(self, said: str) -> Sequence[str]:
-        """The subscriptions that a word is for; none where it is not good."""
+        """Consume a `bind-with-token` command and return its subscriptions, or none if it is invalid."""
         command, _, word = said.partition(":")
         until_s, wanted = self._words.pop(word.strip(), (0.0, ()))
         return wanted if command.strip() == BIND and until_s > monotonic_s() else ()

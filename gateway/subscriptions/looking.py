@@ -1,4 +1,4 @@
-"""Making events of what waits: who subscribed is asked about as if they asked themselves, at this moment."""
+"""Turn queued events into notifications, checking the subscriber's access as if they had made the request now."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from consilium.ledger.errors import Refused
 
 LOOKED_AT_ONCE: Final = 8
 NOTIFICATION_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Resources that do not fit are left out: the event names them."""
+"""Resources beyond this size are omitted from a notification. Their events still reference them."""
 DENIED: Final = frozenset({"accounting.denied", "gateway.denied", "gateway.ended"})
 
 
 class Looking:
-    """`sources` are those of the topics, `base` is the endpoint's address."""
+    """Checks and numbers queued events. `sources` maps topics to event sources, and `base` is the endpoint's URL."""
 
     def __init__(
         self, store: Store, sources: Mapping[str, Source], base: str, clock_ms: Callable[[], int]
@@ -35,10 +35,13 @@ class Looking:
         self._room = asyncio.Semaphore(LOOKED_AT_ONCE)
 
     async def look(self, one: Subscription, asker: Asker, waiting: Waiting) -> None:
-        """Number what is news of it, and take it out of the queue. Raises Refused where that cannot be known at the
-        moment: then it waits."""
+        """Dequeue an event and number the resources that the subscriber may see.
+
+        If access cannot be determined, this raises Refused and the event stays queued.
+        """
         source = self._sources[one.asked.topic]
-        asking = QUESTION.set("")  # what is new is asked for once, whoever asks `$events` how often
+        # Each event is checked once, so repeated `$events` requests must not count as polling.
+        asking = QUESTION.set("")
         async with self._room:
             try:
                 news = await source.news(asker, waiting.patient, waiting.about)
@@ -55,14 +58,14 @@ class Looking:
         await asyncio.to_thread(self._store.tell, one.id, waiting, found)
 
     async def sift(self, one: Subscription, asker: Asker, waiting: Waiting) -> None:
-        """Take what is no news out of the queue, and leave the rest. Raises as `look`."""
+        """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises as `look`."""
         async with self._room:
             is_news = await self._sources[one.asked.topic].may_be(asker, waiting.patient, waiting.about)
         if not is_news:
             await asyncio.to_thread(self._store.tell, one.id, waiting, [])
 
     async def standing(self, one: Subscription, asker: Asker, events: Sequence[Told]) -> list[Told]:
-        """Those events of which the subscriber may still know. Raises as `look`."""
+        """Return the events that the subscriber may still see. Raises as `look`."""
         source, found = self._sources[one.asked.topic], []
         for event in events:
             is_read = _may(asker, event.focus.partition("/")[0])
@@ -78,7 +81,7 @@ class Looking:
         events: Sequence[Told] = (),
         content: str = "",
     ) -> bytes:
-        """What is sent, with the resources that open at this moment, where they are wanted. Raises as `look`."""
+        """Encode a notification, including the currently readable resources if requested. Raises as `look`."""
         content, room = content or one.asked.content, NOTIFICATION_BYTES_MAX
         resources: dict[str, Entry] = {}
         if content == requests.FULL and asker is not None:

@@ -1,4 +1,4 @@
-"""Notifications and statuses, as subscribers of FHIR R4 read them.
+"""Build subscription status resources and notification Bundles for FHIR R4.
 
 Source: Subscriptions R5 Backport 1.1.0, StructureDefinition-backport-subscription-notification-r4.html and
 StructureDefinition-backport-subscription-status-r4.html.
@@ -24,7 +24,7 @@ BUNDLE_PROFILE: Final = f"{DEFINITIONS}backport-subscription-notification-r4"
 def status_of(
     one: Subscription, kind: str, base: str, events: Sequence[Told] = (), content: str = EMPTY
 ) -> dict[str, Any]:
-    """How a subscription is, and which events it is told."""
+    """Return the Parameters resource with a subscription's status and events."""
     given: list[dict[str, Any]] = [
         {"name": "subscription", "valueReference": {"reference": f"{base}/Subscription/{one.id}"}},
         {"name": "topic", "valueCanonical": one.asked.topic},
@@ -54,7 +54,7 @@ def notification(
     content: str = EMPTY,
     resources: Mapping[str, Entry] | None = None,
 ) -> dict[str, Any]:
-    """What a hook is sent. `resources` are those that go along, by their focus."""
+    """Return a notification Bundle. `resources` maps each event's focus to the resource to include."""
     entries: list[dict[str, Any]] = [
         {
             "fullUrl": uuid.uuid4().urn,

@@ -1,4 +1,4 @@
-"""What somebody subscribes to: a Subscription of FHIR R4 with the extensions of the backport, read and written.
+"""Parse and serialise FHIR R4 Subscription resources with the backport's extensions.
 
 Source: Subscriptions R5 Backport 1.1.0, StructureDefinition-backport-subscription.html.
 """
@@ -38,9 +38,9 @@ REASON_CHARS_MAX: Final = 1_024
 HEARTBEAT_S_MIN: Final = 10
 HEARTBEAT_S_MAX: Final = 86_400
 ANSWER_S_MAX: Final = 30
-"""So long a hook may take at most to answer."""
+"""The maximum timeout for a webhook's response."""
 EVENTS_AT_ONCE_MAX: Final = 100
-"""In one notification."""
+"""The maximum number of events per notification."""
 
 REMEMBERED_MAX: Final = 5_000
 
@@ -49,12 +49,15 @@ _OURS: Final = frozenset(
     {"connection", "content-length", "content-type", "expect", "host", "te", "trailer", "transfer-encoding"}
     | {"upgrade"}
 )
-"""Headers that say how a request is sent, which is not the subscriber's to say."""
+"""Transport headers that a subscriber may not set."""
 
 
 class Asked(msgspec.Struct, frozen=True):
-    """`filters` are searches such as `Observation?patient=Patient/…`; none: everything of the topic. `heartbeat_s` 0 is
-    none. `headers` are sent along, as `Name: value`."""
+    """A subscription's settings.
+
+    `filters` are searches such as `Observation?patient=Patient/…`; if empty, the whole topic matches. A
+    `heartbeat_s` of 0 disables heartbeats. `headers` are sent with each webhook request, as `Name: value`.
+    """
 
     topic: str
     endpoint: str
@@ -70,9 +73,9 @@ class Asked(msgspec.Struct, frozen=True):
 
 
 def read(resource: Any) -> Asked:
-    """Raises Refused `gateway.bad_request`, with the place of the fault, and `search.*` of a filter."""
+    """Parse a Subscription. Raises Refused `gateway.bad_request` with the element, or `search.*` for a filter."""
     if not isinstance(resource, Mapping) or resource.get("resourceType") != "Subscription":
-        raise Refused("gateway.bad_request", "the body is no Subscription")
+        raise Refused("gateway.bad_request", "the body is not a Subscription")
     topic = TOPICS.get(text(resource.get("criteria")))
     if topic is None:
         raise _bad("criteria", f"expected a topic: {', '.join(TOPICS)}")
@@ -106,13 +109,14 @@ def read(resource: Any) -> Asked:
 
 
 def queries(asked: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
-    """Its filters as searches. Raises as `read`."""
+    """Parse a subscription's filters as queries. Raises as `read`."""
     topic, found = TOPICS[asked.topic], []
     for one in asked.filters:
         kind, _, given = one.partition("?")
         if (topic.types and kind not in topic.types) or not kind.isalpha():
             raise _bad(
-                "criteria.extension", f"expected such as {min(topic.types or ['Observation'])}?patient=ID"
+                "criteria.extension",
+                f"expected a filter such as {min(topic.types or ['Observation'])}?patient=ID",
             )
         found.append(parse(kind, parse_qsl(given, keep_blank_values=True), base=base, now_ms=now_ms))
     return found
@@ -120,8 +124,11 @@ def queries(asked: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
 
 @lru_cache(maxsize=REMEMBERED_MAX)
 def patients(asked: Asked, launched_for: bytes | None, base: str = "") -> frozenset[bytes] | None:
-    """Of whom news may be; None: of anybody. `launched_for` is the one patient of the application, if there is one.
-    Raises Refused `gateway.bad_request` where the topic is of one patient, and none is named; `gateway.denied`."""
+    """Return the patients that a subscription covers, or None for all. `launched_for` is the launch patient, if any.
+
+    Raises:
+        Refused: `gateway.bad_request` if the topic needs a patient and none is given, or `gateway.denied`.
+    """
     topic, named = TOPICS[asked.topic], [frozenset(patients_of(one)) for one in queries(asked, base)]
     everybody = not named or not all(named)
     if launched_for is not None:
@@ -134,7 +141,7 @@ def patients(asked: Asked, launched_for: bytes | None, base: str = "") -> frozen
 
 
 def written(asked: Asked, identifier: str, status: str, error: str) -> dict[str, Any]:
-    """The Subscription. Its headers may hold somebody's password, and are told to nobody."""
+    """Return the Subscription resource. Its headers are omitted because they may contain credentials."""
     extensions = [
         {"url": TIMEOUT, "valueUnsignedInt": asked.answer_s},
         {"url": AT_ONCE, "valuePositiveInt": asked.events_at_once},
@@ -166,17 +173,17 @@ def written(asked: Asked, identifier: str, status: str, error: str) -> dict[str,
 
 
 def topic_name(topic: Topic) -> str:
-    """What is said of a subscription that says nothing of itself."""
+    """Return the default `reason` for a subscription to this topic."""
     return f"news of {topic.url.rpartition(':')[2]}"
 
 
 def instant(time_ms: int) -> str:
-    """A time as FHIR has it."""
+    """Format a time as a FHIR instant."""
     return datetime.fromtimestamp(time_ms / 1_000, UTC).isoformat(timespec="milliseconds")
 
 
 def _extended(element: Any, url: str) -> list[Any]:
-    """The values of an element's extensions of one kind."""
+    """Return the values of an element's extensions with this URL."""
     found = element.get("extension") if isinstance(element, Mapping) else None
     return [
         value
@@ -202,12 +209,12 @@ def _headers(given: Any) -> tuple[str, ...]:
     for one in given:
         found = _HEADER.fullmatch(one) if isinstance(one, str) and len(one) <= HEADER_CHARS_MAX else None
         if found is None or found[1].lower() in _OURS:
-            raise _bad("channel.header", "expected such as `Authorization: Bearer …`")
+            raise _bad("channel.header", "expected a header such as `Authorization: Bearer …`")
     return tuple(given)
 
 
 def split_header(header: str) -> tuple[str, str]:
-    """Name and value of one that was read."""
+    """Split a validated header into its name and value."""
     name, _, value = header.partition(":")
     return name, value.strip()
 

@@ -1,12 +1,12 @@
-"""Subscriptions over HTTP.
+"""HTTP routes for subscriptions.
 
-    POST, GET    Subscription                 subscribe; one's own subscriptions
+    POST, GET           Subscription                              create; list your own
     GET, PUT, DELETE    Subscription/[id]
-    GET    Subscription/[id]/$status          how it is; Subscription/$status: all of one's own
-    GET    Subscription/[id]/$events          what it was told, or should have been
-    GET    Subscription/[id]/$get-ws-binding-token    how to hear of it over a WebSocket
+    GET                 Subscription[/id]/$status                 status of one or all
+    GET                 Subscription/[id]/$events                 past and pending events
+    GET                 Subscription/[id]/$get-ws-binding-token   a WebSocket binding token
 
-It takes no scope of its own: who may read something may be told of it.
+No special scope is needed, because notifications cover only what the subscriber may read.
 
 Source: Subscriptions R5 Backport 1.1.0, operations.html; FHIR R4 http.html#create.
 """
@@ -43,7 +43,7 @@ from consilium.runtime.clock import wall_s
 TYPE: Final = "Subscription"
 EVENTS_PER_ANSWER: Final = 100
 LOOKS_PER_ANSWER: Final = 100
-"""So much of what waits is looked at for `$events`."""
+"""The maximum number of queued events that one `$events` request processes."""
 WEBSOCKET_PATH: Final = f"{ROOT}/notifications"
 _WORD: Final = "$get-ws-binding-token"
 _PATH: Final = f"{ROOT}/{TYPE}"
@@ -69,7 +69,7 @@ SERVED: Final = Served(
 
 
 class Desk:
-    """Takes subscriptions, and answers for them."""
+    """Handles the Subscription routes."""
 
     def __init__(
         self,
@@ -92,7 +92,7 @@ class Desk:
         self._lines = lines
 
     def routes(self) -> list[web.RouteDef]:
-        """They go before the routes that read any type by its id."""
+        """Return the routes. Register them before the generic read routes."""
         return [
             web.post(_PATH, self.create),
             web.get(_PATH, self.search),
@@ -110,7 +110,7 @@ class Desk:
     # --- subscribing ---
 
     async def create(self, request: web.Request) -> web.StreamResponse:
-        """Subscribe. The hook is shaken hands with afterwards."""
+        """Create a subscription. The webhook handshake follows asynchronously."""
         _, who = await self._who(request)
         wanted = self._read(await read_resource(request), who, base_of(request))
         since = str(await self._hearing.position())
@@ -121,7 +121,7 @@ class Desk:
         return await answer(request, _resource(made), status=201, headers={hdrs.LOCATION: place})
 
     async def update(self, request: web.Request) -> web.StreamResponse:
-        """Change a subscription, or begin one anew that is in error. Headers are kept where the hook is the same."""
+        """Update a subscription, or restart one in error. Omitted headers are kept if the webhook URL is unchanged."""
         _, who, known = await self._own(request)
         resource = await read_resource(request)
         wanted = self._read(resource, who, base_of(request))
@@ -136,7 +136,7 @@ class Desk:
         return await answer(request, _resource(made))
 
     def _read(self, resource: Any, who: Subscriber, base: str) -> requests.Asked:
-        """What is wanted, if it can be. Raises Refused `gateway.bad_request`, `gateway.hook_refused`."""
+        """Parse and validate a Subscription. Raises Refused `gateway.bad_request`, `gateway.hook_refused`."""
         wanted = requests.read(resource)
         requests.patients(wanted, who.patient, base)
         if wanted.channel == requests.HOOK:
@@ -144,45 +144,46 @@ class Desk:
         return wanted
 
     async def remove(self, request: web.Request) -> web.StreamResponse:
-        """Subscribe no more."""
+        """Delete a subscription."""
         _, _, known = await self._own(request)
         await asyncio.to_thread(self._store.remove, known.id)
         self._sending.changed(known.id)
         return web.Response(status=204)
 
-    # --- looking ---
+    # --- queries ------------------------------------------------------------------------------------------------------
 
     async def read(self, request: web.Request) -> web.StreamResponse:
-        """One's own subscription."""
+        """Return one of the requester's subscriptions."""
         _, _, known = await self._own(request)
         return await answer(request, _resource(known))
 
     async def search(self, request: web.Request) -> web.StreamResponse:
-        """One's own subscriptions."""
+        """List the requester's subscriptions."""
         return await self._listed(request, _resource)
 
     async def statuses(self, request: web.Request) -> web.StreamResponse:
-        """How one's own subscriptions are."""
+        """Return the status of the requester's subscriptions."""
         base = base_of(request)
         return await self._listed(
             request, lambda one: notifications.status_of(one, notifications.QUERY_STATUS, base)
         )
 
     async def status(self, request: web.Request) -> web.StreamResponse:
-        """How a subscription is."""
+        """Return the status of one subscription."""
         _, _, known = await self._own(request)
         found = notifications.status_of(known, notifications.QUERY_STATUS, base_of(request))
         return await answer(request, _searchset(request, [found]))
 
     async def events(self, request: web.Request) -> web.StreamResponse:
-        """What a subscription was told, as far as the asker may still know of it; and what waits to be told."""
+        """Return a subscription's past and pending events that the requester may still see."""
         asker, _, known = await self._own(request)
         wanted = await given(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
         since, until = wanted.number("eventsSinceNumber") or 0, wanted.number("eventsUntilNumber")
         content = wanted.one("content") or known.asked.content
         if content not in (requests.EMPTY, requests.ID_ONLY, requests.FULL):
             raise Refused(
-                "gateway.bad_request", f"content is {requests.EMPTY}, {requests.ID_ONLY} or {requests.FULL}"
+                "gateway.bad_request",
+                f"content must be {requests.EMPTY}, {requests.ID_ONLY} or {requests.FULL}",
             )
         for _ in range(LOOKS_PER_ANSWER):
             waiting = await asyncio.to_thread(self._store.waiting, known.id)
@@ -197,7 +198,7 @@ class Desk:
         return await answer(request, msgspec.Raw(body))
 
     async def bind(self, request: web.Request) -> web.StreamResponse:
-        """A word by which a WebSocket gets what is told to one's own subscriptions: to one, or to those named."""
+        """Issue a WebSocket binding token for the specified subscriptions, or for all of the requester's."""
         _, who = await self._who(request)
         wanted = await given(request, {"id", "ids"})
         one = request.match_info.get("id")
@@ -235,7 +236,7 @@ class Desk:
         ]
         return await answer(request, _searchset(request, [shown(one) for one in found]))
 
-    # --- who asks ---
+    # --- authentication -----------------------------------------------------------------------------------------------
 
     async def _who(self, request: web.Request) -> tuple[Asker, Subscriber]:
         asker = await who_asks(request, self._askers)
@@ -244,7 +245,7 @@ class Desk:
         return asker, Subscriber(asker.session.identity, client, asker.patient, asker.purpose)
 
     async def _own(self, request: web.Request) -> tuple[Asker, Subscriber, Subscription]:
-        """Raises Refused `gateway.not_found` for what is there no more, or somebody else's."""
+        """Return the requester and their subscription. Raises `gateway.not_found` if it is missing or not theirs."""
         asker, who = await self._who(request)
         known = self._store.find(request.match_info["id"])
         if known is None or known.who.owner != who.owner:
@@ -253,7 +254,7 @@ class Desk:
 
 
 def _begun(wanted: requests.Asked) -> str:
-    """A hook is shaken hands with first; a WebSocket comes by itself."""
+    """Return a subscription's initial status. A webhook needs a handshake first, and a WebSocket does not."""
     return REQUESTED if wanted.channel == requests.HOOK else ACTIVE
 
 

@@ -1,7 +1,7 @@
-"""Sending notifications: to each hook one after another, in the order of their numbers, until it took them.
+"""Deliver each subscription's notifications in order, retrying with exponential backoff.
 
-A hook that fails is tried again, after pauses that grow. After TRIES_MAX in a row its subscription is in error, and
-says why; it begins anew when its owner says so, with the first event that was not taken.
+After TRIES_MAX consecutive failures, the subscription's status becomes `error`. When its owner restarts it,
+delivery resumes with the first undelivered event.
 """
 
 from __future__ import annotations
@@ -26,31 +26,31 @@ from consilium.runtime.retry import Retry
 
 BACKOFF: Final = Retry(first_s=1.0, max_s=3_600.0)
 TRIES_MAX: Final = 16
-"""Some five hours."""
+"""These attempts span about five hours."""
 AWAY_S: Final = 1.0
-"""So long until the ledger is asked again where it did not answer, and longer each time."""
+"""The initial retry delay while the ledger is unavailable. It doubles each time."""
 CHECKED_S: Final = 60.0
-"""So often it is asked whether a subscriber still stands of whom there is no news."""
-GONE: Final = "Who subscribed may ask no more: they are logged out, or the application is registered no more."
+"""How often an idle subscriber's authorisation is checked."""
+GONE: Final = "The subscriber is no longer authorised: they logged out, or the application was unregistered."
 
 _log = structlog.get_logger("gateway")
 
 
 class Channels(Protocol):
-    """Where notifications go. `joined` has them."""
+    """The delivery channels: webhooks and WebSockets."""
 
     def is_open(self, one: Subscription) -> bool:
-        """Whether there is somebody to send to."""
+        """Return whether the subscription's channel can receive notifications."""
         ...
 
     async def post(self, one: Subscription, body: bytes) -> str:
-        """Send a notification. Empty where it was taken, else why not."""
+        """Send a notification. Return an empty string on success, or else the reason for the failure."""
         ...
 
 
 @dataclass(slots=True)
 class _Bell:
-    """`news` rings when something waits, `changed` when the owner changed the subscription."""
+    """Wake-up events: `news` is set when an event is queued, and `changed` when the subscription is modified."""
 
     news: asyncio.Event = field(default_factory=asyncio.Event)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
@@ -58,8 +58,7 @@ class _Bell:
 
 @dataclass(slots=True)
 class _Courier:
-    """How it goes with one hook: what was asked for when it last failed, how often in a row, when it last took
-    something, and what the ledger refused."""
+    """One subscription's delivery state: consecutive failures, last success, and the last ledger error."""
 
     bell: _Bell
     asked: Asked | None = None
@@ -68,15 +67,15 @@ class _Courier:
     refused: str = ""
     away_s: float = AWAY_S
     sifted: int = 0
-    """Up to where what waits was looked through."""
+    """The queue position up to which irrelevant events were removed."""
 
     def quiet_s(self, heartbeat_s: int) -> float:
-        """How long until the hook wants to hear something."""
+        """Return the seconds until the next heartbeat is due."""
         return self.sent_s + heartbeat_s - monotonic_s() if heartbeat_s else CHECKED_S
 
 
 class Sending:
-    """See the module. `run` goes on until it is cancelled."""
+    """Runs one delivery task per active subscription."""
 
     def __init__(
         self,
@@ -95,19 +94,19 @@ class Sending:
         self._added = asyncio.Event()
 
     def news(self, identifier: str) -> None:
-        """Something waits for a subscription."""
+        """Wake a subscription's task because an event was queued."""
         if (bell := self._bells.get(identifier)) is not None:
             bell.news.set()
 
     def changed(self, identifier: str) -> None:
-        """A subscription was made, changed or removed."""
+        """Signal that a subscription was created, modified or deleted."""
         if (bell := self._bells.get(identifier)) is not None:
             bell.changed.set()
             bell.news.set()
         self._added.set()
 
     async def run(self) -> None:
-        """See the class."""
+        """Start and run the delivery tasks until cancelled."""
         async with asyncio.TaskGroup() as group:
             while True:
                 self._added.clear()
@@ -136,12 +135,12 @@ class Sending:
                     await _rings(bell.changed, courier.away_s)
         finally:
             del self._bells[identifier]
-            self._added.set()  # it may have been switched on meanwhile
+            self._added.set()  # The subscription may have been reactivated meanwhile.
 
     async def _step(self, one: Subscription, courier: _Courier) -> None:
-        """Send one notification, or wait until there is one. Raises Refused where the ledger does not answer."""
+        """Send one notification, or wait for one. Raises Refused if the ledger is unavailable."""
         if one.asked.end_ms is not None and one.asked.end_ms <= self._clock_ms():
-            await self._say(one, OFF, "Its end has come.")
+            await self._say(one, OFF, "The subscription has reached its end time.")
         elif not self._subscribers.stands(one.who):
             await self._say(one, OFF, GONE)
         elif one.status == ERROR or not self._channels.is_open(one):
@@ -154,8 +153,7 @@ class Sending:
             await self._tell(one, courier)
 
     async def _tell(self, one: Subscription, courier: _Courier) -> None:
-        """What the hook did not take is sent again; else what waits is looked at; else the hook hears that all is well,
-        where it wants to."""
+        """Resend undelivered events, or else process the next queued event, or else send a heartbeat if one is due."""
         limit = one.asked.events_at_once
         events = await asyncio.to_thread(self._store.unsent, one.id, limit)
         waiting = None if events else await asyncio.to_thread(self._store.waiting, one.id)
@@ -180,14 +178,17 @@ class Sending:
             known, events = events, await self._looking.standing(one, asker, events)
             if gone := [event.number for event in known if event not in events]:
                 await asyncio.to_thread(self._store.forget, one.id, gone)
-        fresh = self._store.find(one.id)  # it counts what was numbered just now
+        fresh = self._store.find(one.id)  # Reload it to get the updated event count.
         if events and fresh is not None:
             body = await self._looking.notification(fresh, asker, notifications.EVENTS, events)
             if await self._sent(fresh, courier, body):
                 await asyncio.to_thread(self._store.sent, one.id, [event.number for event in events])
 
     async def _sent(self, one: Subscription, courier: _Courier, body: bytes) -> bool:
-        """Whether the hook took it. If not, there was a pause, or the subscription is in error."""
+        """Post a notification and return whether it was delivered.
+
+        On failure, back off or set the status to `error`.
+        """
         courier.refused, courier.away_s = "", AWAY_S
         if one.asked != courier.asked:
             courier.asked, courier.failures = one.asked, 0
@@ -195,7 +196,7 @@ class Sending:
         if not failure:
             courier.failures, courier.sent_s = 0, monotonic_s()
             return True
-        if not self._channels.is_open(one):  # who listened has hung up
+        if not self._channels.is_open(one):  # The WebSocket has disconnected.
             return False
         courier.failures += 1
         if courier.failures >= TRIES_MAX:
@@ -209,8 +210,10 @@ class Sending:
         return False
 
     async def _pause(self, one: Subscription, courier: _Courier, within_s: float) -> None:
-        """Wait until the owner changes something, but no longer. What is no news leaves the queue meanwhile: else the
-        queue of somebody whose hook is away would fill with what is none of theirs."""
+        """Wait up to `within_s` or until the subscription changes.
+
+        Irrelevant events are dequeued meanwhile, so that they do not fill the queue while the webhook is down.
+        """
         bell, end_s = courier.bell, monotonic_s() + within_s
         with contextlib.suppress(Refused):
             asker = None
@@ -232,7 +235,7 @@ class Sending:
 
 
 async def _rings(bell: asyncio.Event, within_s: float) -> None:
-    """Wait for a bell, but no longer."""
+    """Wait for an event, with a timeout."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(within_s):
             await bell.wait()

@@ -1,7 +1,7 @@
-"""What is new for a subscriber, looked at through their own eyes.
+"""The event source of each subscription topic, which finds the new resources that a subscriber may read.
 
-An event of the ledger says that there is something, and nobody may hear of it who could not read it. So it is opened as
-a request of the subscriber would open it, decided and logged alike; what does not open is no news.
+Resources are opened as if the subscriber had requested them, with the same access decision and log entry. Denied
+resources produce no notification.
 """
 
 from __future__ import annotations
@@ -24,58 +24,58 @@ from consilium.gateway.subscriptions.ledger import Foresight
 from consilium.ledger.errors import Refused
 
 LOOKS_MAX: Final = 2
-"""A chart that was being read when a record came in lacks it; the next look has it."""
+"""A chart that was being read when a record arrived may lack it, so a second read is allowed."""
 
 News = tuple[Entry, bytes]
-"""A resource, and what it is on the ledger."""
+"""A resource and its id on the ledger."""
 
 
 class OpenedCharts(Charts, Protocol):
-    """The charts that are open, as `keeping` has them."""
+    """The chart cache, with the methods needed to refresh a chart."""
 
     def note_news(self, patient: bytes) -> None:
-        """There is more in a patient's chart than was read."""
+        """Mark a patient's cached charts as outdated."""
         ...
 
     def is_behind(self, asker: Asker, patient: bytes) -> bool:
-        """Whether there may be records that are not in the open chart."""
+        """Return whether the cached chart may lack new records."""
         ...
 
 
 class Source(Protocol):
-    """Where the news of a topic comes from."""
+    """The event source of one topic."""
 
     async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
-        """What is new. Raises Refused where that cannot be known at the moment; a denial is no news."""
+        """Return an event's new resources, without denied ones. Raises Refused if access cannot be determined now."""
         ...
 
     async def may_be(self, asker: Asker, patient: bytes, about: bytes) -> bool:
-        """Whether something may be news, without asking the ledger. Raises as `news`."""
+        """Return whether an event may be visible, without a logged access request. Raises as `news`."""
         ...
 
     async def stands(self, asker: Asker, patient: bytes, about: bytes) -> bool:
-        """Whether the asker may still know of what was news. Raises as `news`."""
+        """Return whether the requester may still see an earlier event. Raises as `news`."""
         ...
 
     async def chart(self, asker: Asker, patient: bytes) -> OpenChart:
-        """What it is in, to be sent along. Raises Refused `gateway.denied`."""
+        """Return the chart that holds the events' resources. Raises Refused `gateway.denied`."""
         ...
 
 
 class Records:
-    """Implements `Source` for records of any kind."""
+    """The event source for new records of any type."""
 
     def __init__(self, charts: OpenedCharts, ledger: Foresight) -> None:
         self._charts = charts
         self._ledger = ledger
 
     async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
-        """See `Source`."""
+        """Return the readable records of a new bundle."""
         _, entries = await self._new(asker, patient, about)
         return [(one, one.record) for one in entries]
 
     async def _new(self, asker: Asker, patient: bytes, bundle: bytes) -> tuple[OpenChart | None, list[Entry]]:
-        """The chart, and those of a bundle's records that are in it."""
+        """Return the refreshed chart and the bundle's records in it."""
         wanted = await self._readable(asker, patient, bundle)
         if not wanted:
             return None, []
@@ -87,31 +87,30 @@ class Records:
             if len(found) == len(wanted):
                 return chart, found
         if self._charts.is_behind(asker, patient):
-            raise Refused("gateway.unreachable", "the network has not decided on all records")
+            raise Refused("gateway.unreachable", "access decisions are still missing for some records")
         return chart, found
 
     async def _readable(self, asker: Asker, patient: bytes, bundle: bytes) -> set[bytes]:
         return await self._ledger.readable(asker, await self._ledger.records_in(patient, bundle))
 
     async def may_be(self, asker: Asker, patient: bytes, about: bytes) -> bool:
-        """See `Source`."""
+        """Return whether any record of the bundle is readable."""
         return bool(await self._readable(asker, patient, about))
 
     async def stands(self, asker: Asker, patient: bytes, about: bytes) -> bool:
-        """See `Source`."""
+        """Return whether the record is still readable."""
         return bool(await self._ledger.readable(asker, [about]))
 
     async def chart(self, asker: Asker, patient: bytes) -> OpenChart:
-        """See `Source`."""
+        """Open the patient's chart."""
         return await self._charts.open(asker, patient)
 
 
 class Results(Records):
-    """Results for orders that the subscriber's institution recorded: by reference, or by the order's number, which
-    reports often have as their own."""
+    """The event source for results of the subscriber's institution's orders, matched by reference or order number."""
 
     async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
-        """See `Source`."""
+        """Return the bundle's readable results that belong to the institution's orders."""
         chart, entries = await self._new(asker, patient, about)
         if chart is None:
             return []
@@ -120,7 +119,7 @@ class Results(Records):
         orders = [one for one in chart.of_types(["ServiceRequest"]) if one.author == institution]
         places = {f"{one.type}/{one.id}" for one in orders}
         numbers = {name for one in orders for name in _numbers(one.resource)}
-        numbers |= {("", value) for _, value in numbers}  # HL7 v2 says of a number alone which order it is
+        numbers |= {("", value) for _, value in numbers}  # HL7 v2 identifies an order by its number alone.
         return [
             (one, one.record)
             for one in entries
@@ -136,20 +135,20 @@ def _is_for(result: Mapping[str, Any], orders: set[str], numbers: set[tuple[str,
 
 
 def _numbers(named: Mapping[str, Any]) -> set[tuple[str, str]]:
-    """System and value of the identifiers of a resource or a reference."""
+    """Return the system and value of each identifier of a resource or reference."""
     found = {(text(one.get("system")), text(one.get("value"))) for one in parts(named.get("identifier"))}
     return {(system, value) for system, value in found if value}
 
 
 class Accesses:
-    """Implements `Source` for who asked for a patient's records."""
+    """The event source for new entries in a patient's access log."""
 
     def __init__(self, accountings: Accountings, ledger: Foresight) -> None:
         self._accountings = accountings
         self._ledger = ledger
 
     async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
-        """See `Source`. Looking is a line of the accounting itself, so one look serves what happened before it."""
+        """Return a transaction's log entries. The cache is tried first, because each consultation is itself logged."""
         if not await self._ledger.may_see_accounting(asker, patient):
             return []
         for within_s in (FRESH_S, 0.0):
@@ -160,44 +159,44 @@ class Accesses:
         return []
 
     async def may_be(self, asker: Asker, patient: bytes, about: bytes) -> bool:
-        """See `Source`."""
+        """Return whether the requester may read the patient's access log."""
         return await self._ledger.may_see_accounting(asker, patient)
 
     async def stands(self, asker: Asker, patient: bytes, about: bytes) -> bool:
-        """See `Source`."""
+        """Return whether the requester may still read the patient's access log."""
         return await self._ledger.may_see_accounting(asker, patient)
 
     async def chart(self, asker: Asker, patient: bytes) -> OpenChart:
-        """See `Source`."""
+        """Return the patient's AuditEvents as a chart."""
         return await self._accountings.open(asker, patient)
 
 
 class Proposals:
-    """Implements `Source` for consents that wait for a signature."""
+    """The event source for consents that await a signature."""
 
     def __init__(self, consents: Consents) -> None:
         self._consents = consents
 
     async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
-        """See `Source`."""
+        """Return the proposed Consent, if it still exists."""
         found = (await self.chart(asker, patient)).find("Consent", PREFIX + about.hex())
         return [] if found is None else [(found, about)]
 
     async def may_be(self, asker: Asker, patient: bytes, about: bytes) -> bool:
-        """See `Source`."""
+        """Return whether the requester's token covers the patient."""
         return asker.patient in (None, patient)
 
     async def stands(self, asker: Asker, patient: bytes, about: bytes) -> bool:
-        """See `Source`."""
+        """Return whether the requester's token still covers the patient."""
         return asker.patient in (None, patient)
 
     async def chart(self, asker: Asker, patient: bytes) -> OpenChart:
-        """See `Source`."""
+        """Return the patient's Consents as a chart."""
         return await self._consents.open(asker, patient)
 
 
 async def meeting(chart: OpenChart, queries: Sequence[Query], among: Sequence[News]) -> list[News]:
-    """Those of the news that meet one of a subscription's filters."""
+    """Return the resources that match any of a subscription's filters."""
     if not queries or not among:
         return list(among)
 

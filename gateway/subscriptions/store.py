@@ -1,10 +1,8 @@
-"""Subscriptions, what waits for them, and what they were told: one file beside the endpoint's others, mode 0600.
+"""The database of subscriptions and their event queues, in one file with mode 0600.
 
-What an event of the ledger leaves to be told, and how far the events were heard, are written in one step. So is the
-number of an event, with what it takes out of the queue. A process that is killed between any two steps goes on where it
-was: nothing is lost, and what is sent again has the number that it had.
-
-What was asked for is sealed: the headers of a hook may be somebody's password.
+Queuing an event and advancing the cursor are one transaction, as are dequeuing and numbering it. A crash therefore
+loses nothing, and a resent event keeps its number. Subscription settings are encrypted, because webhook headers may
+hold credentials.
 """
 
 from __future__ import annotations
@@ -32,9 +30,9 @@ LOCK_TIMEOUT_S: Final = 10.0
 SUBSCRIPTIONS_MAX: Final = 5_000
 SUBSCRIPTIONS_PER_PERSON_MAX: Final = 64
 QUEUE_MAX: Final = 10_000
-"""What may wait for one subscription. Beyond that it is switched off."""
+"""A subscription whose queue exceeds this length is switched off."""
 EVENTS_KEPT_MAX: Final = 1_000
-"""Of those that were sent, for `$events`."""
+"""The number of delivered events kept for `$events`."""
 
 _SECRET: Final = Tag("consilium/subscriptions/1")
 _TABLES: Final = """
@@ -58,17 +56,19 @@ _EVENTS: Final = "SELECT number, patient, about, focus, time_ms FROM event WHERE
 
 
 class Store:
-    """See the module. Methods that write block for the disk, and may be called from any thread. All raise Refused
-    `gateway.subscriptions_unusable`."""
+    """The subscription database.
+
+    Methods are thread-safe, may block, and raise Refused `gateway.subscriptions_unusable`.
+    """
 
     def __init__(self, folder: Path, root: bytes) -> None:
-        """`root` is that of the institution's wallet."""
+        """Open the database. `root` is the root secret of the institution's wallet."""
         self._path = folder / STORE_FILE
         self._secret = _SECRET.digest(root)
         self._turn = threading.Lock()
         self._known: dict[str, Subscription] = {}
         self._changed: dict[str, Subscription | None] = {}
-        """What the step that is being written makes of them."""
+        """The current transaction's changes, applied to the cache on commit."""
         with self._told():
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._path.touch(SECRET_MODE)
@@ -88,22 +88,25 @@ class Store:
                 )
 
     def close(self) -> None:
-        """Give the file back."""
+        """Close the database."""
         with self._turn:
             self._disk.close()
 
-    # --- subscriptions, which are in memory too ---
+    # --- subscriptions, cached in memory ------------------------------------------------------------------------------
 
     def all(self) -> list[Subscription]:
-        """In the order in which they were made."""
+        """Return all subscriptions in creation order."""
         return list(self._known.values())
 
     def find(self, identifier: str) -> Subscription | None:
-        """One by its id."""
+        """Return a subscription by id, or None."""
         return self._known.get(identifier)
 
     def add(self, one: Subscription) -> None:
-        """Keep a new subscription. Those that are off make room for it. Raises Refused `gateway.subscriptions_full`."""
+        """Store a subscription, evicting a switched-off one if necessary.
+
+        Raises Refused `gateway.subscriptions_full`.
+        """
         with self._changing() as disk:
             off = [known for known in self._known.values() if known.status == OFF]
             own = [known for known in self._known.values() if known.who.practitioner == one.who.practitioner]
@@ -113,14 +116,17 @@ class Store:
                 over = off if len(self._known) >= SUBSCRIPTIONS_MAX else []
             is_full = len(own) >= SUBSCRIPTIONS_PER_PERSON_MAX or len(self._known) >= SUBSCRIPTIONS_MAX
             if is_full and not over:
-                told = f"{SUBSCRIPTIONS_PER_PERSON_MAX} a person, {SUBSCRIPTIONS_MAX} in all"
+                told = (
+                    f"the limits are {SUBSCRIPTIONS_PER_PERSON_MAX} per person and {SUBSCRIPTIONS_MAX} in "
+                    "total"
+                )
                 raise Refused("gateway.subscriptions_full", told)
             for known in over[:1]:
                 self._remove(disk, known.id)
             self._write(disk, one)
 
     def change(self, identifier: str, asked: Asked, status: str, since: str) -> Subscription | None:
-        """What its owner wants of a subscription from here on; None where it is gone."""
+        """Replace a subscription's settings and return it, or return None if it no longer exists."""
         with self._changing() as disk:
             known = self._known.get(identifier)
             if known is not None:
@@ -129,45 +135,47 @@ class Store:
         return known
 
     def say(self, one: Subscription, status: str, error: str = "") -> None:
-        """Change a subscription's status, unless its owner changed it meanwhile. What waits for one that is off is
-        forgotten."""
+        """Set a subscription's status, unless its owner has changed it meanwhile.
+
+        Switching it off clears its queue.
+        """
         with self._changing() as disk:
             known = self._known.get(one.id)
             if known is not None and (known.asked, known.status) == (one.asked, one.status):
                 self._say(disk, one.id, status, error)
 
     def remove(self, identifier: str) -> None:
-        """Forget a subscription, with all that it was told."""
+        """Delete a subscription and its events."""
         with self._changing() as disk:
             self._remove(disk, identifier)
 
-    # --- hearing ---
+    # --- queuing ------------------------------------------------------------------------------------------------------
 
     def heard(self) -> Cursor | None:
-        """Up to where events were heard; None: never."""
+        """Return the saved event cursor, or None."""
         with self._changing() as disk:
             row = disk.execute("SELECT cursor FROM heard WHERE what = 'ledger'").fetchone()
         return None if row is None else Cursor.parse(row[0])
 
     def hear(self, cursor: Cursor, news: Iterable[str], patient: bytes, about: bytes, time_ms: int) -> None:
-        """Note an event for these subscriptions, and that it was heard."""
+        """Queue an event for the subscriptions in `news`, and save the cursor."""
         with self._changing() as disk:
             self._add(disk, news, patient, about, time_ms)
             disk.execute("INSERT OR REPLACE INTO heard VALUES ('ledger', ?)", (str(cursor),))
 
     def proposals(self) -> set[str]:
-        """The proposed consents that were heard of."""
+        """Return the ids of the proposed consents that were already queued."""
         with self._changing() as disk:
             return {one for (one,) in disk.execute("SELECT id FROM proposal")}
 
     def hear_proposal(self, identifier: str, news: Iterable[str], patient: bytes, time_ms: int) -> None:
-        """As `hear`, of a proposed consent."""
+        """Queue a proposed consent for the subscriptions in `news`, and mark it as seen."""
         with self._changing() as disk:
             self._add(disk, news, patient, bytes.fromhex(identifier), time_ms)
             disk.execute("INSERT OR IGNORE INTO proposal VALUES (?)", (identifier,))
 
     def forget_proposals(self, identifiers: Iterable[str]) -> None:
-        """Those that are there no more."""
+        """Forget proposals that no longer exist."""
         with self._changing() as disk:
             disk.executemany("DELETE FROM proposal WHERE id = ?", [(one,) for one in identifiers])
 
@@ -181,17 +189,17 @@ class Store:
                 (identifier,),
             ).fetchone()
             if count >= QUEUE_MAX:
-                self._say(disk, identifier, OFF, f"More than {QUEUE_MAX} events waited for the hook.")
+                self._say(disk, identifier, OFF, f"More than {QUEUE_MAX} events were waiting for delivery.")
             else:
                 disk.execute(
                     "INSERT INTO waiting (subscription, patient, about, time_ms) VALUES (?, ?, ?, ?)",
                     (identifier, patient, about, time_ms),
                 )
 
-    # --- telling ---
+    # --- delivery -----------------------------------------------------------------------------------------------------
 
     def waiting(self, identifier: str, after: int = 0) -> Waiting | None:
-        """What waits longest for a subscription, of what came after a place in the queue."""
+        """Return a subscription's oldest queued event after a queue position, or None."""
         with self._changing() as disk:
             row = disk.execute(
                 "SELECT place, patient, about, time_ms FROM waiting WHERE subscription = ? AND place > ? "
@@ -201,8 +209,7 @@ class Store:
         return None if row is None else Waiting(*row)
 
     def tell(self, identifier: str, looked_at: Waiting, news: Sequence[tuple[str, bytes]]) -> None:
-        """Take what was looked at out of the queue, and number what is new in it: the focus, and what it is on the
-        ledger."""
+        """Dequeue an event, and number each of its `news`: a focus reference and a ledger id."""
         with self._changing() as disk:
             known = self._known.get(identifier)
             taken = disk.execute("DELETE FROM waiting WHERE place = ?", (looked_at.place,)).rowcount
@@ -214,13 +221,13 @@ class Store:
             self._write(disk, msgspec.structs.replace(known, told=known.told + len(news)))
 
     def unsent(self, identifier: str, limit: int) -> list[Told]:
-        """Numbered events that the hook has not taken, oldest first."""
+        """Return the numbered events that are not delivered yet, oldest first."""
         with self._changing() as disk:
             rows = disk.execute(f"{_EVENTS} AND sent = 0 ORDER BY number LIMIT ?", (identifier, limit))
             return [Told(*row) for row in rows]
 
     def events(self, identifier: str, since: int, until: int, limit: int) -> list[Told]:
-        """The events of these numbers that are kept, both ends among them."""
+        """Return the stored events in an inclusive range of numbers."""
         with self._changing() as disk:
             rows = disk.execute(
                 f"{_EVENTS} AND number BETWEEN ? AND ? ORDER BY number LIMIT ?",
@@ -229,7 +236,7 @@ class Store:
             return [Told(*row) for row in rows]
 
     def sent(self, identifier: str, numbers: Iterable[int]) -> None:
-        """The hook has taken these events."""
+        """Mark events as delivered, and delete the oldest beyond EVENTS_KEPT_MAX."""
         with self._changing() as disk:
             places = [(identifier, one) for one in numbers]
             disk.executemany("UPDATE event SET sent = 1 WHERE subscription = ? AND number = ?", places)
@@ -240,12 +247,12 @@ class Store:
             )
 
     def forget(self, identifier: str, numbers: Iterable[int]) -> None:
-        """Drop events that the subscriber may not know of any more."""
+        """Delete events that the subscriber may no longer see."""
         with self._changing() as disk:
             places = [(identifier, one) for one in numbers]
             disk.executemany("DELETE FROM event WHERE subscription = ? AND number = ?", places)
 
-    # --- within ---
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     def _write(self, disk: sqlite3.Connection, one: Subscription) -> None:
         who, asked = msgspec.json.encode(one.who), boxes.lock(self._secret, msgspec.json.encode(one.asked))
@@ -274,7 +281,7 @@ class Store:
 
     @contextmanager
     def _changing(self) -> Iterator[sqlite3.Connection]:
-        """One step: all of it is on the disk, and then in memory, or nothing."""
+        """Run a transaction, and update the in-memory cache after it commits."""
         with self._turn:
             self._changed = {}
             with self._told(), self._disk:

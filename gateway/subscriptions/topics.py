@@ -1,4 +1,4 @@
-"""What can be subscribed to, and which events of the ledger may be news of it."""
+"""The subscription topics and the ledger events that trigger them."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ PREFIX: Final = "urn:consilium:topic:"
 
 @dataclass(frozen=True, slots=True)
 class Topic:
-    """`url` is its canonical name. `types` are those that its news is of; none: any. `named` says that a subscription
-    names its patient."""
+    """A topic's canonical URL and resource types (empty for any).
+
+    `named` means that subscribers must specify a patient.
+    """
 
     url: str
     types: frozenset[str] = frozenset()
@@ -27,20 +29,19 @@ class Topic:
 RECORD: Final = Topic(f"{PREFIX}record")
 """A new record in a chart that the subscriber may read."""
 RESULT: Final = Topic(f"{PREFIX}result", frozenset({"DiagnosticReport", "Observation"}))
-"""A result for what the subscriber's institution ordered."""
+"""A result for an order from the subscriber's institution."""
 ACCESS: Final = Topic(f"{PREFIX}access", frozenset({"AuditEvent"}), named=True)
-"""Somebody asked for a patient's records."""
+"""A request for a patient's records."""
 CONSENT: Final = Topic(f"{PREFIX}consent", frozenset({"Consent"}), named=True)
 """A consent was proposed, and waits for the patient's signature."""
 
 TOPICS: Final[Mapping[str, Topic]] = {one.url: one for one in (RECORD, RESULT, ACCESS, CONSENT)}
 KINDS: Final = (records.COMPLETED.name, accounting.DECIDED.name, accounting.OPENED.name)
-"""The events of the ledger that may be news. Proposed consents are files of the endpoint."""
+"""The ledger events that can trigger a topic. Proposed consents are local files and have no event."""
 
 
 def concerns(event: Event) -> tuple[frozenset[str], bytes, bytes] | None:
-    """Of which topics an event may be news, of which patient, and what names it there: a bundle of records, or a
-    transaction. None where it concerns no patient."""
+    """Return an event's topics, patient, and bundle or transaction id, or None if it concerns no patient."""
     if event.kind == records.COMPLETED.name:
         completed = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
         return frozenset({RECORD.url, RESULT.url}), event.subjects[0], completed.bundle

@@ -1,6 +1,6 @@
-"""Subscriptions put together for the endpoint.
+"""Assemble the subscription components for the endpoint.
 
-subscriptions = Subscriptions(folder, rpc, …)
+subscriptions = Subscriptions(folder, root, rpc, …)
 app.add_routes(subscriptions.routes)
 await subscriptions.run()          # until it is cancelled
 """
@@ -39,8 +39,11 @@ from consilium.gateway.subscriptions.webhooks import Hooks
 
 
 class Subscriptions:
-    """See the module. `root` is that of the institution's wallet, `base` the endpoint's address, `networks` are those
-    inside that hooks may be in; `is_tried` says that the endpoint answers this computer alone."""
+    """The subscription service.
+
+    `root` is the institution's wallet secret, and `base` the endpoint's URL. `networks` are the private networks
+    allowed for webhooks, and `is_tried` (development mode) also allows loopback.
+    """
 
     def __init__(
         self,
@@ -58,7 +61,7 @@ class Subscriptions:
         networks: Sequence[str],
         is_tried: bool,
     ) -> None:
-        """Raises Refused `gateway.subscriptions_unusable`."""
+        """Open the store and build the components. Raises Refused `gateway.subscriptions_unusable`."""
         ledger = Ledger(rpc)
         sources: dict[str, Source] = {
             topics.RECORD.url: Records(charts, ledger),
@@ -82,7 +85,7 @@ class Subscriptions:
         ).routes()
 
     async def run(self) -> None:
-        """Hear and send, until it is cancelled."""
+        """Collect events and deliver notifications until cancelled."""
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._hearing.run())
@@ -94,18 +97,18 @@ class Subscriptions:
 
 
 class _Channels:
-    """Implements `sending.Channels`."""
+    """Routes each notification to its webhook or WebSocket."""
 
     def __init__(self, hooks: Hooks, lines: Lines) -> None:
         self._hooks = hooks
         self._lines = lines
 
     def is_open(self, one: Subscription) -> bool:
-        """See `Channels`."""
+        """Return True for a webhook, and for a WebSocket that is connected."""
         return one.asked.channel == HOOK or self._lines.has(one.id)
 
     async def post(self, one: Subscription, body: bytes) -> str:
-        """See `Channels`."""
+        """Send a notification. Return an empty string on success, or else the reason for the failure."""
         if one.asked.channel == HOOK:
             return await self._hooks.post(one.asked, body)
         return await self._lines.post(one.id, body)

@@ -1,1 +1,1 @@
-"""Records that come in by themselves: over FHIR, as HL7 v2 messages, or from a server that is followed."""
+"""FHIR write interactions: create, update, patch, transaction and batch, passed to the ingestion queue."""

@@ -1,7 +1,6 @@
-"""Many resources in one request: a transaction, which is taken whole or not at all, and a batch, each entry by itself.
+"""Process transaction Bundles, which are atomic, and batch Bundles, whose entries are independent.
 
-The entries of a transaction refer to each other by their fullUrl. These references are kept as they came, and lead to
-the right place where the chart is read.
+References by fullUrl are stored unchanged, and resolved when the chart is read.
 
 Source: FHIR R4 http.html#transaction.
 """
@@ -36,8 +35,10 @@ _LETTERS: Final[Mapping[str, str]] = {"POST": "c", "PUT": "u"}
 
 @dataclass(frozen=True, slots=True)
 class _Asked:
-    """An entry of a transaction: what it brings, the version that it replaces, and what is there in its place: it goes
-    on the road nevertheless, which knows it again and has other entries' references lead there."""
+    """A transaction entry, the version that it replaces, and any resource that its `ifNoneExist` matched.
+
+    A matched entry is still queued. The pipeline deduplicates it and resolves other entries' references to it.
+    """
 
     brought: Brought
     change: Change
@@ -46,16 +47,18 @@ class _Asked:
 
 
 class Bundles:
-    """See the module. Raises Refused with the status that HTTP has for it."""
+    """Processes Bundles posted to the base URL. Errors are raised as Refused with an HTTP status."""
 
     def __init__(self, changing: Changing) -> None:
         self._changing = changing
 
     async def take(self, asker: Asker, raw: bytes, value: Mapping[str, Any], base: str) -> dict[str, Any]:
-        """The answer to a Bundle."""
+        """Process a transaction or batch, and return the response Bundle."""
         kind = value.get("type")
         if value.get("resourceType") != "Bundle" or kind not in ("batch", "transaction"):
-            raise Refused("gateway.bad_request", "this address takes a Bundle: a transaction, or a batch")
+            raise Refused(
+                "gateway.bad_request", "this URL accepts only a Bundle of type transaction or batch"
+            )
         take = self._transaction if kind == "transaction" else self._batch
         return {
             "resourceType": "Bundle",
@@ -77,7 +80,9 @@ class Bundles:
         resources = [one for one in items if isinstance(one, Resource)]
         requests = [entry["request"] for entry in value["entry"] if isinstance(entry.get("request"), dict)]
         if len(requests) != len(resources):
-            raise Refused("gateway.bad_request", "every entry of a transaction has a request and a resource")
+            raise Refused(
+                "gateway.bad_request", "every entry of a transaction needs a request and a resource"
+            )
         asked = [
             await self._asked(asker, one, request, base)
             for one, request in zip(resources, requests, strict=True)
@@ -107,7 +112,7 @@ class Bundles:
         method, url = str(request.get("method")), str(request.get("url"))
         if method not in _LETTERS:
             raise Refused(
-                "gateway.bad_request", "an entry of a transaction writes a resource, by POST or PUT"
+                "gateway.bad_request", "an entry of a transaction must write a resource with POST or PUT"
             )
         require_scope(asker, _LETTERS[method], kind)
         brought = Brought(kind, one.raw, one.value, base, str(request.get("ifNoneExist") or ""))
@@ -127,9 +132,9 @@ class Bundles:
     ) -> list[dict[str, Any]]:
         entries = value.get("entry")
         if not isinstance(entries, list) or not 1 <= len(entries) <= BATCH_ENTRIES_MAX:
-            raise Refused("gateway.bad_request", f"a batch has 1 to {BATCH_ENTRIES_MAX} entries")
+            raise Refused("gateway.bad_request", f"a batch must have 1 to {BATCH_ENTRIES_MAX} entries")
         if not all(isinstance(one, dict) for one in entries):
-            raise Refused("gateway.bad_request", "an entry of a batch is a JSON object")
+            raise Refused("gateway.bad_request", "each entry of a batch must be a JSON object")
         room = asyncio.Semaphore(AT_ONCE_MAX)
 
         async def one(entry: Mapping[str, Any], original: bytes) -> dict[str, Any]:
@@ -150,10 +155,10 @@ class Bundles:
             or not isinstance(resource, dict)
             or str(request.get("method")) not in _LETTERS
         ):
-            raise Refused("gateway.bad_request", "an entry of a batch writes a resource, by POST or PUT")
+            raise Refused("gateway.bad_request", "an entry of a batch must write a resource with POST or PUT")
         kind, _, identifier = str(request.get("url")).removeprefix(base).strip("/").partition("/")
         if "?" in kind:
-            raise Refused("gateway.bad_request", "an update by a search is done in a transaction")
+            raise Refused("gateway.bad_request", "a conditional update is supported only in a transaction")
         require_scope(asker, _LETTERS[request["method"]], kind)
         brought = Brought(kind, raw, resource, base, str(request.get("ifNoneExist") or ""))
         if request["method"] == "POST":
@@ -163,7 +168,7 @@ class Bundles:
 
 
 def response_of(done: Done) -> dict[str, Any]:
-    """What a Bundle says of a resource that was written."""
+    """Return the `response` element for a written resource."""
     entry = done.entry
     return {
         "status": "201 Created" if done.status == 201 else "200 OK",

@@ -1,7 +1,7 @@
-"""Creating and updating a resource: from what somebody asks for to a delivery on the road.
+"""Turn create and update requests into batches for the ingestion queue.
 
-An update is a new version by the same author. What another institution wrote, only that one corrects. The same request
-again, by the same person, is the same delivery: who heard no answer sends it again.
+An update is a new version, and only the authoring institution may make one. Writes are idempotent: an identical
+request from the same person maps to the same batch, so a client can safely retry.
 
 Source: FHIR R4 http.html#create, #ccreate, #update, #concurrency, #patch.
 """
@@ -36,7 +36,10 @@ _OWN: Final = ("id", "meta")
 
 @dataclass(frozen=True, slots=True)
 class Brought:
-    """A resource as somebody sends it. `address` is the endpoint's own; `unless` is what `If-None-Exist` asks for."""
+    """A resource in a write request.
+
+    `address` is the endpoint's base URL, and `unless` is the `If-None-Exist` query.
+    """
 
     kind: str
     raw: bytes
@@ -47,19 +50,19 @@ class Brought:
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """What became of it: an HTTP status, and the resource."""
+    """The result of a write: an HTTP status and the resource."""
 
     status: int
     newest: Newest
 
     @property
     def entry(self) -> Entry:
-        """The version that stands."""
+        """The resource's current version."""
         return self.newest.entry
 
 
 class Changing:
-    """See the module. Raises Refused with the status that HTTP has for it."""
+    """Performs creates and updates. Errors are raised as Refused with an HTTP status."""
 
     def __init__(self, road: Road, charts: Charts, fresh: Fresh) -> None:
         self._road = road
@@ -68,7 +71,7 @@ class Changing:
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
 
     async def create(self, asker: Asker, brought: Brought) -> Done:
-        """Record a new resource, or find the one that exists already."""
+        """Create a resource, or return the existing one that matches `If-None-Exist`."""
         kind = brought.kind
         require_type(brought.value, kind)
         require_own(asker, brought)
@@ -85,25 +88,30 @@ class Changing:
         return Done(201, await self.bring(asker, key, change, brought))
 
     async def update(self, asker: Asker, brought: Brought, identifier: str, version: str | None) -> Done:
-        """Record a new version, if the newest is the expected `version`."""
+        """Record a new version, provided that the current one is `version`."""
         require_type(brought.value, brought.kind)
         if brought.value.get("id") != identifier:
-            raise Refused("gateway.bad_request", f"the resource has not the id of its address, {identifier}")
+            raise Refused(
+                "gateway.bad_request", f"the resource id must match the id in the URL, {identifier}"
+            )
         require_own(asker, brought)
         async with self.alone(brought.kind, identifier):
             before = await self.current(asker, brought.kind, identifier, version)
             return await self.replace(asker, brought, before)
 
     def alone(self, kind: str, identifier: str) -> asyncio.Lock:
-        """Held by who reads a version and writes the next."""
+        """Return the lock that serialises updates of one resource."""
         return self._locks.setdefault((kind, identifier), asyncio.Lock())
 
     async def current(self, asker: Asker, kind: str, identifier: str, version: str | None) -> Newest:
-        """The newest version, which must be the one that is expected. Raises Refused `gateway.not_found`,
-        `gateway.stale`, `corrections.not_yours`."""
+        """Return a resource's current version, checking that it is `version` and that this institution wrote it.
+
+        Raises:
+            Refused: `gateway.not_found`, `gateway.stale` or `corrections.not_yours`.
+        """
         before = await self._fresh.newest(asker, kind, identifier)
         if before is None:
-            raise Refused("gateway.not_found", f"{kind}/{identifier} is in no chart that you have open")
+            raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
         if version is not None and version != before.entry.version:
             raise Told("gateway.stale", f"version {before.entry.version} is the newest", STALE)
         if before.entry.record and before.entry.author != self._fresh.institution:
@@ -111,7 +119,7 @@ class Changing:
         return before
 
     async def replace(self, asker: Asker, brought: Brought, before: Newest) -> Done:
-        """Record what takes the place of a version, unless it is the same."""
+        """Record a resource as the successor of `before`, unless its content is unchanged."""
         entry = before.entry
         if entry.record and _content(brought.value) == _content(decode(entry.original)):
             return Done(200, before)
@@ -124,7 +132,7 @@ class Changing:
     async def bring(
         self, asker: Asker, key: bytes, change: Change, brought: Brought, before: Entry | None = None
     ) -> Newest:
-        """Hand a change over to the road. Once it returns, it is on the disk."""
+        """Queue one change durably, and return the new version."""
         taken = await self.take(asker, key, change)
         (record,) = taken
         kept = None if record is None else await self._road.find(record)
@@ -134,7 +142,7 @@ class Changing:
         return self._fresh.note(asker, kept.patient, record, brought.kind, brought.raw, key, before)
 
     async def take(self, asker: Asker, key: bytes, *changes: Change) -> tuple[bytes | None, ...]:
-        """Hand changes over together. Returns the ids of their records."""
+        """Queue changes as one batch, and return their record ids."""
         source = f"FHIR {(asker.application or asker.session.identity).hex()}"
         try:
             return (await self._road.take(Delivery(key, source, changes, asker.session))).records
@@ -142,12 +150,12 @@ class Changing:
             raise told(refusal) from None
 
     async def identifier(self, kind: str, record: bytes) -> str:
-        """The id of a resource that was accepted: a patient has that of the account."""
+        """Return an accepted resource's FHIR id: its record id, or the account id for a Patient."""
         kept = await self._road.find(record) if kind == "Patient" else None
         return record.hex() if kept is None else kept.patient.hex()
 
     async def existing(self, asker: Asker, brought: Brought) -> Newest | None:
-        """What `If-None-Exist` finds in the chart of the resource's patient."""
+        """Return the resource in the patient's chart that matches `If-None-Exist`, or None."""
         if not brought.unless:
             return None
         query = parse(brought.kind, parse_qsl(brought.unless.partition("?")[2] or brought.unless))
@@ -162,7 +170,7 @@ class Changing:
 
 
 def asked_by(request: Mapping[str, Any]) -> Condition | None:
-    """What a request asks for. Raises Refused `gateway.bad_request`."""
+    """Parse a request's condition. Raises Refused `gateway.bad_request`."""
     try:
         return condition_of(request)
     except ValueError as error:
@@ -170,7 +178,7 @@ def asked_by(request: Mapping[str, Any]) -> Condition | None:
 
 
 def key_of(asker: Asker, *said: str | bytes) -> bytes:
-    """The same for the same request by the same person and application."""
+    """Return the idempotency key for a request by this person and application."""
     digest = hashlib.sha256(asker.session.identity + (asker.application or bytes(16)))
     for one in said:
         part = one if isinstance(one, bytes) else one.encode("utf-8", "surrogatepass")
@@ -179,13 +187,13 @@ def key_of(asker: Asker, *said: str | bytes) -> bytes:
 
 
 def require_type(value: Mapping[str, Any], kind: str) -> None:
-    """Raises Refused `gateway.bad_request` for a resource that is sent to another type's address."""
+    """Raise Refused `gateway.bad_request` if a resource's type differs from the type in the URL."""
     if value.get("resourceType") != kind:
-        raise Refused("gateway.bad_request", f"the body is no {kind}, which this address takes")
+        raise Refused("gateway.bad_request", f"the body must be a resource of type {kind}")
 
 
 def require_own(asker: Asker, brought: Brought) -> None:
-    """An application that was opened for one patient writes about that one. Raises Refused `gateway.denied`."""
+    """Raise Refused `gateway.denied` if a single-patient token is used to write about another patient."""
     if asker.patient is None:
         return
     named = [f"Patient/{brought.value.get('id')}"] if brought.kind == "Patient" else _named(brought)
@@ -194,12 +202,12 @@ def require_own(asker: Asker, brought: Brought) -> None:
 
 
 def _named(brought: Brought) -> tuple[str, ...]:
-    """Whom a resource is about, as it names them."""
+    """Return a resource's patient references."""
     return check(Resource(brought.raw, "", value=brought.value)).about
 
 
 def _about(brought: Brought) -> list[bytes]:
-    """The accounts that a resource is about."""
+    """Return the ledger ids among a resource's patient references."""
     found = []
     for name in _named(brought):
         kind, _, identifier = name.rpartition("/")

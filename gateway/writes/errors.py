@@ -1,7 +1,6 @@
-"""What is wrong with what somebody sent: with a status for programs, the place for people, and nothing of its values.
+"""Map write errors to HTTP statuses and element paths, without quoting the submitted values.
 
-Places and reasons end in logs of the sender's system. So of a reason only what FHIR asks for is repeated, never what
-stood there.
+Senders log these errors, so a reason states only what FHIR requires.
 
 Source: FHIR R4 http.html#create, #transaction-response, operationoutcome.html.
 """
@@ -49,18 +48,18 @@ KINDS: Final[Mapping[str, Kind]] = {
 REMEDIES: Final[Mapping[str, str]] = {
     "bundle.invalid_resource": "Correct the element that the message names.",
     "bundle.malformed": "Correct the entry that the message names: each has a request (POST or PUT) and a resource.",
-    "bundle.no_patient": "Name the patient by the id, as in `Patient/5b0c…`, or send the Patient with it.",
+    "bundle.no_patient": "Reference the patient by id, as in `Patient/5b0c…`, or include the Patient resource.",
 }
-"""What the catalogue says of these is for who imports files."""
+"""Replacements for catalogue remedies that refer to file imports."""
 _REASONS: Final[Mapping[str, str]] = {
-    "receiving.unknown_patient": "is about a patient of whom nothing came, and whom the ledger does not know",
+    "receiving.unknown_patient": "refers to a patient who is neither on the ledger nor known from an earlier request",
 }
-_TEMPLATE: Final = " is no "
+_TEMPLATE: Final = " is not "
 _BEGINNINGS: Final = ("is ", "has ", "may ", "must ", "does ")
 
 
 def told(refusal: Refused) -> Refused:
-    """A refusal of what was sent, with its status. What is no matter of that stays as it is."""
+    """Attach an HTTP status and element paths to a write error. Other errors are returned unchanged."""
     kind = KINDS.get(refusal.code)
     if kind is None or isinstance(refusal, Told):
         return refusal
@@ -80,9 +79,9 @@ def _place(problem: Problem) -> Place:
 
 
 def _reason(reason: str) -> str:
-    """What FHIR asks for in a place, without what stands there."""
+    """Remove any submitted value from a validation message."""
     if _TEMPLATE in reason and not reason.startswith(_BEGINNINGS):
-        return f"is no {reason.rpartition(_TEMPLATE)[2]}"
+        return f"is not {reason.rpartition(_TEMPLATE)[2]}"
     if reason.startswith(_BEGINNINGS) and not {"'", '"'} & set(reason):
         return reason
     return "is not what FHIR R4 allows here"

@@ -1,6 +1,6 @@
-"""What was accepted a moment ago, for who wrote it: charts have it once the ledger does.
+"""Read-your-writes: serve accepted resources to their writer until they appear in a chart.
 
-It is kept in memory, and found on the road after a restart. As soon as a chart has it, it comes from there.
+They are cached in memory, and recovered from the ingestion queue after a restart.
 """
 
 from __future__ import annotations
@@ -23,8 +23,7 @@ RECORD_CHARS: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class Newest:
-    """The newest version of a resource, and whose it is. `delivery` is the key with which it came; None for what a
-    chart has."""
+    """A resource's current version and its patient. `delivery` is its batch key, or None if it came from a chart."""
 
     patient: bytes
     entry: Entry
@@ -32,7 +31,7 @@ class Newest:
 
 
 class Fresh:
-    """See the module. `institution` is the own one."""
+    """A cache of the accepted writes that are not yet in a chart."""
 
     def __init__(
         self, road: Road, charts: Charts, chain_id: bytes, institution: bytes, clock_ms: Callable[[], int]
@@ -55,7 +54,7 @@ class Fresh:
         delivery: bytes,
         before: Entry | None = None,
     ) -> Newest:
-        """Something was accepted; `before` is the version whose place it takes."""
+        """Cache an accepted resource. `before` is the version that it replaces."""
         first = record if before is None or not before.record else bytes.fromhex(before.id)
         number = 1 if before is None or not before.record else int(before.version) + 1
         written = Written(record, self.institution, self._clock_ms(), raw, kind, first=first, number=number)
@@ -70,12 +69,12 @@ class Fresh:
         return found
 
     async def read(self, asker: Asker, kind: str, identifier: str) -> Entry | None:
-        """See `reading.Accepted`."""
+        """Return the requester's own recent version of a resource, or None."""
         found = await self.find(asker, kind, identifier)
         return None if found is None else found.entry
 
     async def find(self, asker: Asker, kind: str, identifier: str) -> Newest | None:
-        """What this person wrote, unless a chart has it; None for all else."""
+        """Return the requester's recent write, from the chart once it is anchored, or None if there is none."""
         key = (asker.session.identity, kind, identifier)
         known = self._known.get(key)
         if known is None:
@@ -97,7 +96,7 @@ class Fresh:
         return known
 
     async def newest(self, asker: Asker, kind: str, identifier: str) -> Newest | None:
-        """The newest version that this person may read; None where there is none."""
+        """Return the current version that the requester may read, from pending writes or open charts, or None."""
         if (fresh := await self.find(asker, kind, identifier)) is not None:
             return fresh
         charts = self._charts.opened(asker)
@@ -112,7 +111,7 @@ class Fresh:
         return None
 
     async def _on_road(self, asker: Asker, kind: str, identifier: str) -> Newest | None:
-        """What was accepted before a restart, or is on the ledger and in no chart that is open."""
+        """Look up a record in the ingestion queue, for writes from before a restart or in a chart that is not open."""
         if len(identifier) != RECORD_CHARS or kind == "Patient":
             return None
         if any(chart.find(kind, identifier) is not None for chart in self._charts.opened(asker)):
@@ -139,7 +138,7 @@ class Fresh:
 
 
 def _of_record(chart: OpenChart, record: bytes) -> Entry | None:
-    """The newest version of the resource of which this record is one."""
+    """Return the current version of the resource to which a record belongs."""
     older = (one for versions in chart.older.values() for one in versions)
     found = next((one for one in (*chart.entries, *older) if one.record == record), None)
     return None if found is None else chart.find(found.type, found.id) or found

@@ -1,6 +1,6 @@
-"""What a request brings: its body within a limit, as strict JSON, and the original bytes of each resource.
+"""Read the body and headers of a write request, with a size limit and strict JSON parsing.
 
-A body that says that it is too long is not read. Records keep the bytes in which they came, so nothing is encoded anew.
+The original bytes are kept, because records are stored exactly as received.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from consilium.ledger.errors import Refused
 
 BODY_BYTES_MAX: Final = 16 * 1024 * 1024
 HEAVY_BYTES: Final = 64 * 1024
-"""A longer body is read in a thread."""
+"""Larger bodies are parsed in a worker thread."""
 VERSION_CHARS_MAX: Final = 64
 PATCH: Final = "application/json-patch+json"
 MERGES: Final = ("application/merge-patch+json", "application/json", JSON)
 
 
 async def body(request: web.Request, *media_types: str) -> bytes:
-    """The body. Raises Refused `gateway.unsupported_media`, `bundle.oversized`."""
+    """Read a body of one of the given media types. Raises Refused `gateway.unsupported_media`, `bundle.oversized`."""
     if request.content_type not in media_types:
-        told = f"Content-Type: {request.content_type[:100]}; {media_types[0]} is read"
+        told = f"Content-Type: {request.content_type[:100]}; expected {media_types[0]}"
         raise Refused("gateway.unsupported_media", told)
     if (request.content_length or 0) > BODY_BYTES_MAX:
         raise _too_long()
@@ -46,23 +46,23 @@ def _too_long() -> Told:
 
 
 async def resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
-    """The resource in a body: as it came, and its value. Raises Refused `bundle.*`, `gateway.*`."""
+    """Return the original bytes and parsed value of the body's resource. Raises Refused `bundle.*`, `gateway.*`."""
     raw = await body(request, JSON, "application/json")
     value = await parsed(raw)
     if not isinstance(value, dict):
-        raise Refused("gateway.bad_request", "the body is no JSON object")
+        raise Refused("gateway.bad_request", "the body is not a JSON object")
     return raw.strip(b" \t\r\n"), value
 
 
 async def parsed(raw: bytes) -> Any:
-    """Strict JSON. Raises Refused `bundle.*`, with the place."""
+    """Parse strict JSON. Raises Refused `bundle.*` with the position of the error."""
     if len(raw) < HEAVY_BYTES:
         return read_json(raw, JSON_DEPTH_MAX, LIMITS.values_max)
     return await asyncio.to_thread(read_json, raw, JSON_DEPTH_MAX, LIMITS.values_max)
 
 
 def wishes_back(request: web.Request) -> str:
-    """What the answer to a write is to have: `minimal`, `representation` or `OperationOutcome`."""
+    """Return the `Prefer: return` value: `minimal`, `representation` (the default) or `OperationOutcome`."""
     told = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
     found = [one.partition("=")[2].strip(' "') for one in told if one.strip().startswith("return")]
     known = ("minimal", "representation", "OperationOutcome")
@@ -70,16 +70,15 @@ def wishes_back(request: web.Request) -> str:
 
 
 def expected_version(request: web.Request) -> str | None:
-    """The version that `If-Match` names, None without one. Raises Refused `gateway.bad_request`."""
+    """Return the version in `If-Match`, or None. Raises Refused `gateway.bad_request`."""
     return version_of(request.headers.get(hdrs.IF_MATCH))
 
 
 def version_of(condition: object) -> str | None:
-    """The version that `If-Match` names, or an entry's `ifMatch`; None without one. Raises Refused
-    `gateway.bad_request`."""
+    """Parse an `If-Match` or `ifMatch` value, which may be None. Raises Refused `gateway.bad_request`."""
     if condition is None:
         return None
     version = condition.strip().removeprefix("W/").strip('"') if isinstance(condition, str) else ""
     if not version or len(version) > VERSION_CHARS_MAX:
-        raise Refused("gateway.bad_request", 'If-Match names a version, as in W/"3"')
+        raise Refused("gateway.bad_request", 'If-Match must name a version, as in W/"3"')
     return version

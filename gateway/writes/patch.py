@@ -1,7 +1,6 @@
-"""A resource with a patch applied, within limits: a JSON Patch, as a library does it, or a merge patch, which some
-clients send: the members that change.
+"""Apply a JSON Patch or a JSON Merge Patch to a resource.
 
-A JSON Patch can copy a copy of a copy: so its steps are few, and what grows is measured.
+Repeated copy operations grow a document exponentially, so the operations and the result's size are limited.
 
 Source: RFC 6902; RFC 7396; FHIR R4 http.html#patch.
 """
@@ -23,16 +22,21 @@ COPIES_MAX: Final = 8
 
 
 def patched(value: Any, steps: Any, *, merges: bool = False) -> bytes:
-    """The resource as JSON. Where `merges` is set, an object is a merge patch. Raises Refused `gateway.bad_request` for
-    what is no patch, `gateway.not_patched` where it does not fit the resource, or a test in it fails."""
+    """Apply a patch and return the resulting JSON. If `merges` is set, an object is treated as a merge patch.
+
+    Raises:
+        Refused: `gateway.bad_request` for an invalid patch, or `gateway.not_patched` if it does not apply.
+    """
     if merges and isinstance(steps, dict):
         if steps.get("resourceType") not in (None, value["resourceType"]):
-            raise Refused("gateway.bad_request", "a patch is a JSON Patch, or the members that change")
+            raise Refused(
+                "gateway.bad_request", "expected a JSON Patch, or a merge patch for the same resource type"
+            )
         return _sound(_merged(value, steps), value["resourceType"])
     if not isinstance(steps, list) or not 1 <= len(steps) <= STEPS_MAX:
         raise Refused("gateway.bad_request", f"a JSON Patch is a list of 1 to {STEPS_MAX} operations")
     if sum(isinstance(one, dict) and one.get("op") == "copy" for one in steps) > COPIES_MAX:
-        raise Refused("gateway.bad_request", f"a JSON Patch copies at most {COPIES_MAX} times")
+        raise Refused("gateway.bad_request", f"a JSON Patch may have at most {COPIES_MAX} copy operations")
     try:
         made = jsonpatch.JsonPatch(steps).apply(value)
     except (
@@ -41,20 +45,20 @@ def patched(value: Any, steps: Any, *, merges: bool = False) -> bytes:
         jsonpatch.JsonPointerException,
     ) as error:
         reason = (
-            "a test in it fails"
+            "a test operation failed"
             if isinstance(error, jsonpatch.JsonPatchTestFailed)
-            else "a path leads nowhere"
+            else "a path does not exist"
         )
         raise Told("gateway.not_patched", reason, INVALID) from None
     except (jsonpatch.JsonPatchException, TypeError, ValueError, AttributeError):
-        raise Refused("gateway.bad_request", "the body is no JSON Patch") from None
+        raise Refused("gateway.bad_request", "the body is not a valid JSON Patch") from None
     return _sound(made, value["resourceType"])
 
 
 def _sound(made: Any, kind: str) -> bytes:
-    """What was made, where it is still a resource of this type, and no longer than a body that is sent whole may be."""
+    """Encode a patched resource, checking that its type is unchanged and its size is within the limit."""
     if not isinstance(made, dict) or made.get("resourceType") != kind:
-        raise Told("gateway.not_patched", f"it leaves no {kind}", INVALID)
+        raise Told("gateway.not_patched", f"the result is not a resource of type {kind}", INVALID)
     raw = encode(made)
     if len(raw) > BODY_BYTES_MAX:
         raise Refused("gateway.bad_request", f"the patched resource has more than {BODY_BYTES_MAX} bytes")
@@ -62,7 +66,7 @@ def _sound(made: Any, kind: str) -> bytes:
 
 
 def _merged(value: Any, changes: Any) -> Any:
-    """What an object does not name stays, null takes away, and all else is replaced whole."""
+    """Apply a JSON Merge Patch: null removes a key, objects merge, and other values replace."""
     if not isinstance(changes, dict):
         return changes
     made = dict(value) if isinstance(value, dict) else {}

@@ -1,10 +1,10 @@
-"""Writing over HTTP. What is answered with 201 or 200 is on the disk, and on the ledger a moment later.
+"""HTTP routes for writes. A 200 or 201 response means that the record is on disk and will reach the ledger shortly.
 
-    POST   [type]                 create; If-None-Exist
-    PUT    [type]/[id]            a new version; If-Match
-    PATCH  [type]/[id]            the same, by a JSON Patch or a merge patch
-    POST   [base]                 a transaction, or a batch
-    GET    [type]/[id]/$anchor    whether the ledger has it, and since which block
+    POST   [type]                 create; supports If-None-Exist
+    PUT    [type]/[id]            update; supports If-Match
+    PATCH  [type]/[id]            update by JSON Patch or merge patch
+    POST   [base]                 transaction or batch
+    GET    [type]/[id]/$anchor    the record's ledger status and block height
 
 Source: FHIR R4 http.html.
 """
@@ -36,7 +36,7 @@ from consilium.ledger.errors import Refused
 NOT_HERE: Final = frozenset(
     {"AuditEvent", "Bundle", "Consent", "Group", "List", "OperationOutcome", "Parameters", "Subscription"}
 )
-"""Types that are no records in a chart, or have a way of their own."""
+"""Types that are not chart records, or that have their own routes."""
 WRITTEN: Final = sorted(definitions.resource_types() - NOT_HERE)
 _TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(NOT_HERE))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
 
@@ -48,7 +48,7 @@ SERVED: Final = Served(
 
 
 def routes(askers: Askers, charts: Charts, road: Road, fresh: Fresh) -> list[web.RouteDef]:
-    """See the module. They go behind those that take one type's resources in another way."""
+    """Return the write routes. Register them after the type-specific routes."""
     writer = _Writer(askers, road, fresh, Changing(road, charts, fresh))
     return [
         web.post(ROOT, writer.bundle),
@@ -98,12 +98,12 @@ class _Writer:
         return await answer(request, await self._bundles.take(asker, raw, value, base_of(request)))
 
     async def anchor(self, request: web.Request) -> web.StreamResponse:
-        """Whether the ledger has the newest version, and since which block."""
+        """Report whether the current version is on the ledger, and at which height."""
         asker, kind = await self._who(request, "r")
         identifier = request.match_info["id"]
         newest = await self._fresh.newest(asker, kind, identifier)
         if newest is None:
-            raise Refused("gateway.not_found", f"{kind}/{identifier} is in no chart that you have open")
+            raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
         kept = await self._road.find(newest.entry.record)
         standing = Standing.ANCHORED if kept is None else kept.taken.standing
         said: list[dict[str, Any]] = [
@@ -142,7 +142,7 @@ async def _strict(raw: bytes) -> Any:
 
 
 async def _answered(request: web.Request, done: Done) -> web.StreamResponse:
-    """The answer to a write, as `Prefer` wants it."""
+    """Build a write's response according to the Prefer header."""
     entry, base = done.entry, base_of(request)
     headers: dict[str, str] = {
         hdrs.ETAG: f'W/"{entry.version}"',
@@ -155,6 +155,8 @@ async def _answered(request: web.Request, done: Done) -> web.StreamResponse:
     if wish == "representation":
         return await answer(request, encoded(entry), status=done.status, headers=headers)
     told_ = outcome_of(
-        "information", "informational", "It is kept. The ledger has it in a moment: $anchor tells since when."
+        "information",
+        "informational",
+        "The resource was saved and will be on the ledger shortly. Use $anchor to check.",
     )
     return await answer(request, told_, status=done.status, headers=headers)

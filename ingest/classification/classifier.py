@@ -1,23 +1,20 @@
-"""Which sensitivity classes a resource belongs to, and why: labels, codes, words, links, the author, and free text.
+"""Assign sensitivity categories to FHIR resources, and record the reason for each.
 
-The rules, each of which adds classes and says so:
+Each rule can add categories:
 
-1. *label*: the resource's security labels, by the HL7 v3 sensitivities and their hierarchy. A label that nobody knows
-   makes it restricted.
-2. *confidentiality*: the second axis. R or V without a sensitivity makes it restricted.
-3. *code*: clinical codes anywhere in it, contained resources included.
-4. *word*: what its names, notes and texts say (`sensitive_words`).
-5. *author*: what a Part 2 program wrote is about substance use, whatever it says (42 CFR 2.11, 2.12).
-6. *link*: what it was ordered, made or written for, as far as that is classified; over any number of steps
-   (`classification_links`).
-7. *minor*: what an adolescent told about some of these classes is the adolescent's own as well.
-8. *free-text*: a document is restricted unless its label or kind clears it, or one of the rules above, words excepted,
-   knows what it is about: words close a document, and never open one. So is a text in the place of a code that is no
-   name of anything.
+1. *label*: security labels, by the HL7 v3 sensitivity hierarchy. An unknown label means restricted.
+2. *confidentiality*: R or V without a sensitivity label means restricted.
+3. *code*: clinical codes anywhere in the resource, including contained resources.
+4. *word*: keywords in displays, notes and text (`word_search`).
+5. *author*: anything written by a Part 2 programme is substance use (42 CFR 2.11, 2.12).
+6. *link*: the categories of what the resource was ordered or written for, transitively (`links`).
+7. *minor*: some categories are also confidential to an adolescent patient.
+8. *free-text*: a document is restricted unless a label, its type or a non-keyword rule settles it. Keywords can
+only
+   restrict it further. Uncoded text that does not name a concept is also restricted.
 
-Whatever none of them finds is general. An allergy or intolerance is general unless a label or the law says otherwise:
-who treats without it may kill. A wrong table makes records too open, so the table errs: a code that is in it for one
-class counts wherever it stands.
+Everything else is general. Allergies and intolerances stay general unless a label or the law requires otherwise,
+because hiding one can be fatal. To err on the side of privacy, a listed code counts in any element.
 """
 
 from __future__ import annotations
@@ -66,16 +63,16 @@ RULES: Final = (
 )
 BECAUSE_CHARS_MAX: Final = 80
 _CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode", "relationship")
-"""Elements that say what a resource is about."""
+"""The elements that hold a resource's main concept."""
 DIAGNOSED: Final = ("Condition", "Encounter", "EpisodeOfCare")
-"""Resources whose codes are diagnoses, or say how a visit went."""
+"""The resource types whose codes are treated as diagnoses."""
 _ALLERGY: Final = "AllergyIntolerance"
 _PERSONS: Final = ("Patient", "RelatedPerson")
 _YEAR_DAYS: Final = 365.2425
 
 
 class Reason(NamedTuple):
-    """One rule that spoke: which, for which classes (codes, ascending), and because of what."""
+    """A rule that matched, the category codes that it added (ascending), and the evidence."""
 
     rule: str
     classes: tuple[int, ...]
@@ -84,7 +81,7 @@ class Reason(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Classified:
-    """A resource's classes (codes, ascending; general alone or not at all), its confidentiality, labels and reasons."""
+    """A resource's classification. `classes` are ascending category codes; general never occurs with another."""
 
     classes: tuple[int, ...]
     confidentiality: str
@@ -93,7 +90,7 @@ class Classified:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The classes by name."""
+        """The category names."""
         return tuple(NAMES[code] for code in self.classes)
 
 
@@ -110,7 +107,7 @@ NOT_PART2: Final = Author()
 
 @dataclass(slots=True)
 class _Found:
-    """What is known of one resource so far. `firm` are those of its classes that no word alone has found."""
+    """A resource's classification in progress. `firm` are the categories that do not rest on keywords alone."""
 
     reasons: list[Reason] = field(default_factory=list)
     classes: set[int] = field(default_factory=set)
@@ -134,7 +131,7 @@ def classify(
     author: Author = NOT_PART2,
     known: Mapping[str, tuple[int, ...]] | None = None,
 ) -> list[Classified]:
-    """Classify the resources of one patient together. `known` are classes of earlier resources, by reference."""
+    """Classify one patient's resources together. `known` maps earlier resources' references to their categories."""
     table = table or network_table()
     found = [_Found() for _ in resources]
     for one, sourced in zip(found, resources, strict=True):
@@ -149,13 +146,13 @@ def classify(
 
 
 def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
-    """How many resources each rule classified; a resource counts once for each rule that spoke."""
+    """Return the number of resources that each rule matched."""
     counted = Counter(rule for one in classified for rule in {reason.rule for reason in one.reasons})
     return {rule: counted[rule] for rule in RULES}
 
 
 def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:
-    """Whether the resource's own labels keep it from the general class."""
+    """Return whether a resource's own security labels make it sensitive."""
     found = _Found()
     for label in _labels(resource):
         _label(found, label, table)
@@ -165,7 +162,7 @@ def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:
 def _settled(found: _Found) -> Classified:
     classes = found.classes - {GENERAL}
     if not classes:
-        found.add("default", [GENERAL], "no rule spoke")
+        found.add("default", [GENERAL], "no rule matched")
         classes = {GENERAL}
     sensitive = classes != {GENERAL}
     stated = found.confidentiality
@@ -174,7 +171,7 @@ def _settled(found: _Found) -> Classified:
     return Classified(tuple(sorted(classes)), level, tuple(dict.fromkeys(found.labels)), tuple(found.reasons))
 
 
-# --- 1 to 4: what the resource says ---------------------------------------------------------------------------------
+# --- rules 1 to 4: the resource's content -----------------------------------------------------------------------------
 
 
 def _look(found: _Found, resource: Mapping[str, Any], table: Table) -> None:
@@ -227,7 +224,7 @@ def _higher(one: str, other: str) -> bool:
 
 
 def _labels(value: Any) -> Iterator[Mapping[str, Any]]:
-    """Labels of the resource, of resources in it, and of single elements (DS4P)."""
+    """Yield the security labels of a resource, its contained resources and its elements (DS4P)."""
     if isinstance(value, list):
         for item in value:
             yield from _labels(item)
@@ -243,7 +240,7 @@ def _labels(value: Any) -> Iterator[Mapping[str, Any]]:
 
 
 def codings_of(value: Any) -> Iterator[tuple[str, str]]:
-    """System and code of every coding in a resource, or a part of it."""
+    """Yield the system and code of every coding in a resource or element."""
     if isinstance(value, list):
         for item in value:
             yield from codings_of(item)
@@ -256,11 +253,11 @@ def codings_of(value: Any) -> Iterator[tuple[str, str]]:
                 yield from codings_of(item)
 
 
-# --- 5 to 8: what surrounds it --------------------------------------------------------------------------------------
+# --- rules 5 to 8: the resource's context -----------------------------------------------------------------------------
 
 
 def _is_nameless(concept: Any) -> bool:
-    """Whether a concept has no code, and a text from which nobody learns what it is."""
+    """Return whether a concept has no coding, and a text that does not name a concept."""
     if not isinstance(concept, dict) or concept.get("coding"):
         return False
     text = concept.get("text")
@@ -268,7 +265,7 @@ def _is_nameless(concept: Any) -> bool:
 
 
 def authors_of(resource: Mapping[str, Any]) -> tuple[str, ...]:
-    """The references of those who made the resource, in the order of the elements."""
+    """Return the distinct references to a resource's authors and performers."""
     found: list[str] = []
     for name in ("author", "performer", "recorder", "asserter", "requester", "sender", "informant", "source"):
         values = resource.get(name)
@@ -297,7 +294,7 @@ def _follow_links(
     table: Table,
     known: Mapping[str, tuple[int, ...]],
 ) -> None:
-    """Until nothing changes: a class that was reached by a link reaches on."""
+    """Propagate categories along links until nothing changes."""
     by_reference = targets(resources, table)
     earlier = {plain_reference(reference): classes for reference, classes in known.items()}
     for one in found:
@@ -314,7 +311,7 @@ def _follow_links(
 
 
 def _take(found: _Found, other: _Found, reference: str) -> bool:
-    """Add the other's classes. What a word alone found there, a word alone found here. Whether that was new."""
+    """Inherit a linked resource's categories, keeping keyword-only ones tentative. Return whether any was new."""
     firm = other.firm - found.firm
     guessed = other.classes - other.firm - found.classes
     found.add("link", firm, reference)

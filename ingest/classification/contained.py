@@ -1,8 +1,8 @@
-"""Allergies, drugs and diagnoses that stand inside a document only, as records of their own.
+"""Extract contained allergies, medications and diagnoses from sensitive documents as separate records.
 
-A letter that is withheld takes along what it contains, and whoever treats the patient then misses the allergy. So what
-is contained in a withheld document is sealed once more by itself, in its own class. Its bytes are cut out of the
-document; what it refers to there goes with it. Where a label or the law withholds the document, they mean all of it.
+Withholding a document also hides its contained resources, so a clinician could miss an allergy. Each such resource
+is therefore stored again in its own sensitivity category, with the contained resources that it references.
+Documents restricted by a security label or by law are not split, because that restriction covers all their content.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ class _Container(msgspec.Struct):
 
 
 _container_in: Final = msgspec.json.Decoder(_Container)
-"""Made here, once: msgspec must not meet a type in two threads at a time."""
+"""Created at import, because msgspec must not process a new type in two threads concurrently."""
 
 
 @dataclass(frozen=True, slots=True)
 class Freed:
-    """What was contained, as an entry, and its classes."""
+    """A resource extracted from a document, with its classification."""
 
     entry: Entry
     resource: Mapping[str, Any]
@@ -52,7 +52,7 @@ class Freed:
 
 
 def freed_from(entry: Entry, resource: Mapping[str, Any], found: Classified, table: Table) -> list[Freed]:
-    """The records that a document would take along, where it is not general; none of any other entry."""
+    """Extract the treatment-relevant resources from a sensitive document. Other entries give an empty list."""
     if found.classes == (GENERAL,) or not resource.get("contained") or not is_document(resource, table):
         return []
     if is_withheld_by_label(resource, table) or any(reason.rule == "author" for reason in found.reasons):
@@ -81,7 +81,7 @@ def _freed(entry: Entry, name: str, raw: bytes, table: Table) -> Freed:
 
 
 def _with_its_own(raw: bytes, name: str, raws: Mapping[str, bytes]) -> bytes:
-    """A resource that contains whatever it refers to in the document: a prescription its drug."""
+    """Embed the contained resources that a resource references, such as a prescription's Medication."""
     needed: dict[str, bytes] = {}
     waiting = [raw]
     while waiting:

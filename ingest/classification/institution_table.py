@@ -1,4 +1,4 @@
-"""The institution's own additions to the table by which records are classified: a file that its configuration names."""
+"""Load the institution's extension of the classification table from its configured file."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ KEY: Final = "intake.classification_file"
 
 
 def table_of(config: Config | None) -> Table:
-    """The network's table, with the institution's additions where its configuration names any.
+    """Return the network's classification table, with the institution's extension if one is configured.
 
-    Raises Refused `classification.bad_table`, with the file and the place in it.
+    Raises:
+        Refused: `classification.bad_table`, naming the file and the position of the error.
     """
     name = "" if config is None else config.intake.classification_file
     if config is None or not name:
@@ -25,5 +26,5 @@ def table_of(config: Config | None) -> Table:
         return extended_table(read_edited(path, TABLE_BYTES_MAX))
     except Refused as refusal:
         told = refusal.detail.removeprefix(f"{path}: ")
-        way = f"Correct it, or take {KEY} out of the configuration"
+        way = f"Correct the file, or remove {KEY} from the configuration"
         raise Refused("classification.bad_table", f"{path}: {told}. {way}") from None

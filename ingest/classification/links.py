@@ -1,9 +1,8 @@
-"""Which references of a resource carry a class to it, and which resource each of them names.
+"""Find the references through which a resource inherits another resource's sensitivity category.
 
-What was ordered, made or written for a sensitive thing tells of that thing: the order by its reason, the report by its
-results, the bill by its visit. A blood count, an allergy or a vaccination tells nothing of the visit at which somebody
-happened to record it, and a reader who misses it may do harm. So there are two kinds of elements: *links* carry a class
-to whatever has them, *visit links* to notes, reports and bills alone.
+An order reveals its reason, a report its results, and a bill its visit. A blood count, allergy or vaccination does
+not reveal the visit at which it was recorded, and hiding it could cause harm. So *links* pass a category to any
+resource, while *visit links* pass it only to notes, reports and bills.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from consilium.formats.fhir.values import parts
 from consilium.ingest.classification.table import Table
 
 _NAMED: Final = re.compile(r"(?:^|/)([A-Z][A-Za-z]+/[A-Za-z0-9.-]+)(?:/_history/[^/]+)?$")
-"""The end of a reference that says type and id, whatever server it names."""
+"""Matches the type and id at the end of a reference, on any server."""
 
 
 class Sourced(NamedTuple):
@@ -28,7 +27,7 @@ class Sourced(NamedTuple):
 
 
 def is_document(resource: Mapping[str, Any], table: Table) -> bool:
-    """Whether it is text of some length: a note, a letter, a report; not a laboratory's, which lists its results."""
+    """Return whether a resource is a free-text note, letter or report. A report with structured results is not."""
     kind = str(resource.get("resourceType"))
     return kind in table.free_text and not any(
         resource.get(element) for element in table.structured_by.get(kind, ())
@@ -36,7 +35,7 @@ def is_document(resource: Mapping[str, Any], table: Table) -> bool:
 
 
 def links_of(resource: Mapping[str, Any], table: Table) -> tuple[str, ...]:
-    """The references by which the resource takes classes of others, by one plain name each (`plain_reference`)."""
+    """Return the references through which the resource inherits categories, normalised by `plain_reference`."""
     names = table.links
     kind = str(resource.get("resourceType"))
     if kind in table.visit_followers and (kind not in table.free_text or is_document(resource, table)):
@@ -45,13 +44,13 @@ def links_of(resource: Mapping[str, Any], table: Table) -> tuple[str, ...]:
 
 
 def plain_reference(reference: str) -> str:
-    """`Type/id` of a reference that has it, without server and version; any other as it stands."""
+    """Reduce a reference to `Type/id`, without server and version. Other forms are returned unchanged."""
     named = _NAMED.search(reference)
     return named.group(1) if named and not reference.startswith("urn:") else reference
 
 
 def targets(resources: Sequence[Sourced], table: Table) -> dict[str, int]:
-    """By each name under which others may refer to it, the index of a resource whose class others take."""
+    """Map each reference name to the index of a resource whose category others can inherit."""
     found: dict[str, int] = {}
     for index, one in enumerate(resources):
         for name in names_of(one, table):
@@ -60,7 +59,7 @@ def targets(resources: Sequence[Sourced], table: Table) -> dict[str, int]:
 
 
 def names_of(sourced: Sourced, table: Table) -> list[str]:
-    """The plain names under which others may refer to a resource; none where others never take its class."""
+    """Return the normalised names by which a resource can be referenced, or none if its category is never inherited."""
     full_url, resource = sourced
     kind, identifier = resource.get("resourceType"), resource.get("id")
     if kind in table.no_links_to:
@@ -73,7 +72,7 @@ def names_of(sourced: Sourced, table: Table) -> list[str]:
 def named_classes(
     resources: Sequence[Sourced], classes: Sequence[tuple[int, ...]], table: Table
 ) -> dict[str, tuple[int, ...]]:
-    """The classes of those that are not general alone, by each name under which later records may refer to them."""
+    """Map each reference name of the sensitive resources to their categories, for classifying later records."""
     found = zip(resources, classes, strict=True)
     return {name: own for one, own in found if own != (GENERAL,) for name in names_of(one, table)}
 
@@ -94,7 +93,7 @@ def _references(value: Any, is_link: Callable[[str], bool], inside: bool = False
 
 
 def _identifiers(value: Any) -> list[str]:
-    """Names of a resource that is known by its business identifiers."""
+    """Return `system|value` for each business identifier."""
     return [
         f"{one['system']}|{one['value']}"
         for one in parts(value)

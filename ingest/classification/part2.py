@@ -1,7 +1,7 @@
-"""Who of those that wrote a file is a program under 42 CFR Part 2: what it writes is about substance use, by law.
+"""Detect authors that are 42 CFR Part 2 programmes, whose records are substance use records by law.
 
-Nobody says so at an import: a credential on the ledger does, of the institution, or of a practitioner whom the file
-names by their identity there.
+The status comes from a ledger credential, not from an import option. The credential belongs to the institution, or
+to a practitioner whose ledger identity appears in the file.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ from consilium.ledger.transaction import identity_of
 
 PART2: Final = "part2"
 _STANDING: Final = (None, "credential.unknown")
-"""Certified state is a block behind: it does not know yet what the newest block issued."""
+"""`credential.unknown` counts as valid, because certified state lags one block behind a new credential."""
 _PRACTITIONERS: Final = ("Practitioner", "PractitionerRole")
 
 
 class Programs:
-    """Asks the ledger, and of each identity once."""
+    """Looks up Part 2 credentials on the ledger, caching the result for each identity."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._known: dict[bytes, bool] = {}
 
     async def author_of(self, bundle: Bundle) -> Author:
-        """Whether the session's institution is such a program, and which practitioners of the bundle are."""
+        """Return the Part 2 status of the session's institution and of the bundle's practitioners."""
         if await self._is_program(self._session.identity):
             return Author(is_part2=True)
         named = _practitioners(bundle)
@@ -54,7 +54,7 @@ class Programs:
 
 
 async def is_program(session: Session, identity: bytes) -> bool:
-    """Whether a credential that stands says so of an identity (16 bytes)."""
+    """Return whether an identity (16 bytes) holds a valid Part 2 credential."""
     state, now_ms = CertifiedState(session.rpc), await session.tip_ms()
     async for item in events_of(session.rpc, (credentials.ISSUED.name,), identity):
         issued = codec.decode(item.event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
@@ -72,7 +72,7 @@ async def is_program(session: Session, identity: bytes) -> bool:
 
 
 def _practitioners(bundle: Bundle) -> dict[str, bytes]:
-    """Reference -> identity on the ledger, of the practitioners in a bundle that say theirs."""
+    """Map references to ledger identities, for the bundle's practitioners that state one."""
     found: dict[str, bytes] = {}
     for entry in bundle.entries:
         if entry.resource_type not in _PRACTITIONERS:

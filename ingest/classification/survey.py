@@ -1,8 +1,8 @@
-"""What classification makes of an institution's exports: how many of each class, by which rules, and what nobody knows.
+"""Summarise the classification of an institution's exports: counts by category and rule, and unknown codes.
 
-A code is known if the table has a class for it, or has its whole system (`code_systems.STRUCTURED`); else its name
-decides. Of a code without a name nobody knows anything, so it is general for want of a reason: such codes, and systems
-that nobody lists, are what an institution should look at, and add to its own table.
+A code is known if the table lists it or covers its whole system (`code_systems.STRUCTURED`). Otherwise its display
+text decides, and a code without text defaults to the general category. The institution should review such codes and
+unlisted systems, and add them to its own table.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ _NOT_CLINICAL: Final = (
     "2.16.840.1.113883.6.238",
     "2.16.840.1.113883.12.",
 )
-"""Systems of how a record is written and kept: states, categories, units, languages, places."""
+"""Non-clinical code systems: statuses, categories, units, languages and locations."""
 _LEFT_OUT: Final = ("adjudication", "coding", "identifier", "meta")
-"""Elements without clinical codes of their own: what was paid, and numbers."""
+"""Elements that hold no clinical concepts of their own, such as payments and identifiers."""
 
 
 class Coded(NamedTuple):
-    """A coding, and whether it has a name beside it."""
+    """A coding, and whether it has a display text."""
 
     system: str
     code: str
@@ -41,19 +41,19 @@ class Coded(NamedTuple):
 
 @dataclass(slots=True)
 class Survey:
-    """Counts over any number of bundles. A record of several classes counts for each of them."""
+    """Classification statistics for any number of bundles. A record with several categories counts once for each."""
 
     records: int = 0
     classes: Counter[str] = field(default_factory=Counter)
     rules: dict[str, Counter[str]] = field(default_factory=dict)
-    """Class -> rule -> records."""
+    """Record counts by category and rule."""
     systems: Counter[str] = field(default_factory=Counter)
-    """Systems that nobody knows, and how often they were used."""
+    """Usage counts of unknown code systems."""
     codes: Counter[Coded] = field(default_factory=Counter)
-    """Codes that nobody knows."""
+    """Usage counts of unknown codes."""
 
     def add(self, resources: Sequence[Any], classified: Sequence[Classified], table: Table) -> None:
-        """Count a bundle's resources and what became of them."""
+        """Add a bundle's resources and their classifications to the counts."""
         for resource, found in zip(resources, classified, strict=True):
             self.records += 1
             for name, code in zip(found.names, found.classes, strict=True):

@@ -1,10 +1,9 @@
-"""The table by which records are classified: data, that an institution extends.
+"""The classification table, which maps codes and labels to sensitivity categories.
 
-The network's is in two documents: `classification_table.json` says what labels, references and kinds of documents mean,
-`classification_codes.json` which clinical codes are of which class. Systems and codes are compared by their plain names
-(`code_systems`), so that one entry serves every way to write them. An extension is a JSON document of the same shape
-with some of its members. It adds: codes, labels, links, documents that were looked at and are not sensitive. It takes
-nothing away, so that no institution is laxer than the network.
+`classification_table.json` defines labels, links and document types, and `classification_codes.json` lists clinical
+codes. Systems and codes are compared in normalised form (`code_systems`). An institution's extension has the same
+format and can add codes, labels, links and document types reviewed as not sensitive. It cannot remove entries, so
+no institution is less strict than the network.
 """
 
 from __future__ import annotations
@@ -31,16 +30,16 @@ _DOCUMENTS: Final = ("classification_table.json", "classification_codes.json")
 _REMEMBERED_CODES: Final = 65_536
 _RANGE: Final = re.compile(r"(?P<same>.*?)(?P<first>\d+)-(?P=same)(?P<last>\d+)(?P<rest>\?.*)?")
 _AS_ICD_10: Final = re.compile(r"[A-Z]\d\d\.(?!0\d)[0-9A-Z]{1,4}")
-"""`F32.1` and `F10.20`, and not `P76.01`, as Dutch practices divide ICPC."""
+"""Matches ICD-10 codes such as `F32.1` and `F10.20`, but not Dutch ICPC subcodes such as `P76.01`."""
 
 CODE_OF: Final[Mapping[str, int]] = {name: code for code, name in NAMES.items()}
 
 Codes = dict[str, dict[str, list[str]]]
-"""Code system -> class name -> codes."""
+"""Codes by code system and category name."""
 
 
 class Minor(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """From and until which age (whole years, half-open) records of these classes are the adolescent's own as well."""
+    """The half-open age range, in whole years, in which these categories are also confidential to the adolescent."""
 
     from_years: Annotated[int, msgspec.Meta(ge=0, le=150)]
     until_years: Annotated[int, msgspec.Meta(ge=0, le=150)]
@@ -48,7 +47,7 @@ class Minor(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TableFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The file's shape; its members are told in `docs/concepts/classification.md`."""
+    """The schema of a table file. `docs/concepts/classification.md` describes its keys."""
 
     version: int
     confidentiality_system: str = ""
@@ -71,7 +70,7 @@ class TableFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Table:
-    """The table, ready to be asked. Class names of the file are class codes here."""
+    """The merged classification table, indexed for lookup. Categories are numeric codes here, not names."""
 
     def __init__(self, *parts: TableFile) -> None:
         """Merge the network's table and extensions. Raises Refused `classification.bad_table`."""
@@ -83,13 +82,15 @@ class Table:
         )
         self.links = frozenset(one for part in parts for one in part.links)
         self.visit_links = frozenset(one for part in parts for one in part.visit_links)
-        """Elements that name the visit at which a resource was made. They carry a class to `visit_followers` alone."""
+        """Elements that reference a resource's visit. They pass a category only to `visit_followers`."""
         self.visit_followers = frozenset(one for part in parts for one in part.visit_followers)
         self.no_links_to = frozenset(one for part in parts for one in part.no_links_to)
         self.administrative = frozenset(one for part in parts for one in part.administrative)
         self.free_text = frozenset(one for part in parts for one in part.free_text)
         self.whole_class = frozenset(one for part in parts for one in part.whole_class)
-        """Labels that mean all of their classes, so that a consent to the label is one to the compartments."""
+        """Labels that cover their categories completely, so that consent to the label is consent to those
+        compartments.
+        """
         self.structured_by: dict[str, list[str]] = {}
         self._parents: dict[str, str] = {}
         self._sensitivities: dict[str, frozenset[int]] = {}
@@ -104,15 +105,15 @@ class Table:
         }
         self._listed = {*self._prefixes, *(named for named, _ in (*self._codes, *self._cleared))}
         self.classes_of_code = lru_cache(_REMEMBERED_CODES)(self._classes_of_code)
-        """The classes of a clinical code, by its system and itself; none if it is not listed."""
+        """Returns the categories of a system and code, or an empty set if the code is not listed."""
 
     def label_of(self, class_: int) -> str | None:
-        """A sensitivity label that means this class and no other; None for the general one."""
+        """Return a sensitivity label that means exactly this category, or None for the general category."""
         own = frozenset((class_,))
         return next((one for one, classes in sorted(self._sensitivities.items()) if classes == own), None)
 
     def classes_of_label(self, label: str) -> frozenset[int]:
-        """The classes of a sensitivity label: its own, or those of the nearest label above it; none if unknown."""
+        """Return the categories of a label or of its nearest listed ancestor, or an empty set if it is unknown."""
         current: str | None = label
         for _ in range(len(self._parents) + 1):
             if current is None:
@@ -132,19 +133,22 @@ class Table:
         return classes
 
     def classes_of_diagnosis(self, system: str, code: str) -> frozenset[int]:
-        """Its classes as a diagnosis: in a system that nobody lists, what is written as ICD-10 is read so."""
+        """Return the categories of a diagnosis code.
+
+        In an unknown system, a code shaped like ICD-10 is read as ICD-10.
+        """
         classes = self.classes_of_code(system, code)
         if classes or self.lists(system) or plain_system(system) in KNOWN or not _AS_ICD_10.fullmatch(code):
             return classes
         return self.classes_of_code(ICD_10, code)
 
     def lists(self, system: str) -> bool:
-        """Whether any code of this system is in the table: somebody looked at the system."""
+        """Return whether the table lists any code of this system, which shows that the system was reviewed."""
         named = plain_system(system)
         return named in self._listed
 
     def is_cleared(self, system: str, code: str) -> bool:
-        """Whether documents of this type were looked at, and are not sensitive for being free text."""
+        """Return whether this document type was reviewed and is not treated as sensitive merely for being free text."""
         named = plain_system(system)
         return (named, plain_code(named, code)) in self._cleared
 
@@ -177,7 +181,7 @@ class Table:
 
 
 def _patterns(system: str, beginning: str) -> list[str]:
-    """The beginnings that an entry means, as regular expressions: `F20-F99` is eighty, and `?` any one character."""
+    """Expand a prefix entry to regular expressions. `F20-F99` is a range, and `?` matches any one character."""
     ranged = _RANGE.fullmatch(beginning)
     if ranged is None or len(ranged["first"]) != len(ranged["last"]):
         return [_pattern(system, beginning)]
@@ -197,13 +201,13 @@ def _pattern(system: str, beginning: str) -> str:
 def _codes(where: str, names: list[str]) -> frozenset[int]:
     unknown = [name for name in names if name not in CODE_OF]
     if unknown:
-        told = f"{where}: {unknown[0]!r} is no class of the network; these are: {', '.join(CODE_OF)}"
+        told = f"{where}: unknown sensitivity category {unknown[0]!r}; use one of: {', '.join(CODE_OF)}"
         raise Refused("classification.bad_table", told)
     return frozenset(CODE_OF[name] for name in names)
 
 
 def read_table(raw: bytes) -> TableFile:
-    """One document. Raises Refused `classification.bad_table`, with the line or the member that is wrong."""
+    """Parse a table file. Raises Refused `classification.bad_table`, naming the invalid line or key."""
     if len(raw) > TABLE_BYTES_MAX:
         raise Refused("classification.bad_table", f"{len(raw)} bytes; the limit is {TABLE_BYTES_MAX}")
     try:
@@ -224,16 +228,16 @@ def read_table(raw: bytes) -> TableFile:
 
 
 def _once(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    """An object whose members have a name each: of two with one name, a decoder keeps the last and says nothing."""
+    """Build an object and reject duplicate keys, of which a decoder would silently keep the last."""
     found = dict(members)
     if len(found) < len(members):
         twice = next(name for name, count in Counter(name for name, _ in members).items() if count > 1)
-        raise Refused("classification.bad_table", f"{twice!r} stands twice in one object: join the two")
+        raise Refused("classification.bad_table", f"duplicate key {twice!r}: merge the two entries")
     return found
 
 
 def _wrong_member(document: Mapping[str, Any]) -> str:
-    """The member whose value has the wrong shape, with the names below it: the decoder says them as `[...]`."""
+    """Return the path of the invalid value, including the nested keys that msgspec reports only as `[...]`."""
     types = get_type_hints(TableFile, include_extras=True)
     for name, value in document.items():
         if name in types and not _fits(value, types[name]):
@@ -242,7 +246,7 @@ def _wrong_member(document: Mapping[str, Any]) -> str:
 
 
 def _below(value: Any, kind: Any) -> Iterator[str]:
-    """The names that lead to the value of the wrong shape in an object of objects."""
+    """Yield the keys that lead to the invalid value in nested objects."""
     if get_origin(kind) is dict and isinstance(value, dict):
         inner = get_args(kind)[1]
         for name, item in value.items():
@@ -263,12 +267,12 @@ def _fits(value: Any, kind: Any) -> bool:
 
 @cache
 def network_table() -> Table:
-    """The network's own table."""
+    """Return the network's default table."""
     return Table(*_network_files())
 
 
 def extended_table(*extensions: bytes) -> Table:
-    """The network's table with an institution's extensions. Raises Refused `classification.bad_table`."""
+    """Return the network's table merged with extensions. Raises Refused `classification.bad_table`."""
     return Table(*_network_files(), *(read_table(raw) for raw in extensions))
 
 

@@ -1,7 +1,7 @@
-"""What a resource says in words: names beside codes, notes, letters. Who wrote them, and for whom, is left out.
+"""Extract the texts of a resource that can reveal its subject: displays, notes and attached letters.
 
-A doctor may be called Angst, and a cardiologist work at a psychiatric clinic: persons, and the places where somebody
-works, tell nothing of what a record is about. Only of a visit does the place tell what it was for.
+People and workplaces are skipped: a doctor may be called Angst, and a cardiologist may work at a psychiatric
+clinic. Locations count only for visits, because there they indicate the reason for the visit.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 NAME_CHARS_MAX: Final = 120
-"""A longer text is no name of something, but tells a story."""
+"""Longer texts are treated as narrative, not as the name of a concept."""
 FOREIGN_SHARE_MAX: Final = 0.25
-"""Of a text's letters, how many may be of another alphabet than the one whose words are known: β-blocker is a name."""
+"""The maximum share of non-Latin letters in a name. The allowance accepts names such as β-blocker."""
 
 _TECHNICAL: Final = frozenset(
     {
@@ -41,9 +41,9 @@ _TOKENS: Final = frozenset(
         *("birthDate", "code", "gender", "language", "status", "system", "unit", "value"),
     }
 )
-"""Elements that are no words where they hold a string."""
+"""Elements whose string values are tokens, not natural language."""
 _VACCINES: Final = frozenset({"contraindicatedVaccineCode", "targetDisease", "vaccineCode"})
-"""Their names are of diseases that nobody has, and IPV is a vaccine."""
+"""These elements name diseases that the patient does not have, and IPV in them means the polio vaccine."""
 _PEOPLE: Final = frozenset(
     {
         *("actor", "agent", "asserter", "attester", "authenticator", "author", "careTeam", "collector"),
@@ -64,7 +64,7 @@ _PEOPLE: Final = frozenset(
 _PLACES: Final = frozenset({"facility", "location", "serviceProvider"})
 _VISITS: Final = frozenset({"Appointment", "Encounter", "EpisodeOfCare"})
 _SAID_ELSEWHERE: Final = ("generated", "extensions")
-"""A narrative that a program wrote from the elements beside it."""
+"""Narrative statuses that mean that the text was generated from the structured elements."""
 _READABLE: Final = re.compile(r"text/|application/(xhtml\+|[a-z0-9.+-]*)xml", re.IGNORECASE)
 _TAG: Final = re.compile(r"<[^<>]*>")
 _ALLERGY: Final = re.compile(
@@ -81,7 +81,7 @@ _ELSEWHERE: Final = re.compile(
 
 
 def texts_of(resource: Mapping[str, Any]) -> Iterator[str]:
-    """Every text of the resource that may say what it is about, with those of letters attached to it."""
+    """Yield each text that can reveal a resource's subject, including readable attachments."""
     narrative = resource.get("text")
     if isinstance(narrative, dict) and narrative.get("status") in _SAID_ELSEWHERE:
         resource = {name: value for name, value in resource.items() if name != "text"}
@@ -95,7 +95,7 @@ def texts_of(resource: Mapping[str, Any]) -> Iterator[str]:
 
 
 def is_name(text: str) -> bool:
-    """Whether a text without a code names something: short, in a known alphabet, and no pointer to another text."""
+    """Return whether uncoded text names a concept: it is short, mostly in Latin script, and not a cross-reference."""
     if len(text) > NAME_CHARS_MAX or "\n" in text or "\r" in text:
         return False
     plain = _plain(text)
@@ -106,7 +106,7 @@ def is_name(text: str) -> bool:
 
 
 def names_allergy(text: str) -> bool:
-    """Whether the text is the name of an allergy, an intolerance or another harm by a medicine, and of nothing else."""
+    """Return whether the text names exactly one allergy, intolerance or adverse drug reaction."""
     if len(text) > NAME_CHARS_MAX:
         return False
     plain = _plain(text.strip())
@@ -149,7 +149,7 @@ def _without_tags(text: str) -> str:
 
 
 def _plain(text: str) -> str:
-    """In small letters, without accents."""
+    """Return the text in lower case, without accents."""
     if text.isascii():
         return text.lower()
     apart = unicodedata.normalize("NFKD", text.casefold())

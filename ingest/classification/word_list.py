@@ -1,18 +1,18 @@
-"""The list of sensitive words (`sensitive_words.json`), ready to be found by the words of a text.
+"""Load the sensitive keyword list (`sensitive_words.json`) and index it by word.
 
-It has for each class and language phrases, and phrases that are ordinary although they hold such a word ("ST
-depression"). They are compared without case, accents and small words ("interruption volontaire de la grossesse"):
+The list has phrases for each category and language, and ordinary phrases that contain a keyword ("ST depression").
+Matching ignores case, accents and stop words ("interruption volontaire de la grossesse"). The syntax is:
 
-- `word`: this word, or its plural in -s or -es;
-- `word*`, `*word`, `*word*`: a word that begins so, ends so, or has it anywhere, as German compounds do;
-- `=TOP`: written just so; in any case where the text is this word alone;
-- `top!`: only where the text is this word alone;
-- `one|other`: either; `<abuse>`: any word of that set;
-- `self-harm`: with a hyphen, as two words, or as one;
-- `one & other`: both, in any order, with a few words between.
+- `word`: this word, or its plural in -s or -es.
+- `word*`, `*word`, `*word*`: a prefix, suffix or substring, for compounds such as German ones.
+- `=TOP`: case-sensitive, unless the word is the whole text.
+- `top!`: matches only if the word is the whole text.
+- `one|other`: either word. `<abuse>`: any word of the named set.
+- `self-harm`: hyphenated, as two words, or as one.
+- `one & other`: both words, in any order, a few words apart.
 
-Denials are written alike: `denials` stand before what they deny ("no history of"), `exclusions` behind it ("ruled
-out"). Each denial holds for the phrases of its own language: "no psiquiatra" is Portuguese for "at the psychiatrist's".
+Negations use the same syntax. `denials` precede a phrase ("no history of") and `exclusions` follow it ("ruled
+out"). A denial applies only in its own language: "no psiquiatra" is Portuguese for "at the psychiatrist's".
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ SMALL_WORDS: Final = frozenset(
         *("o", "of", "the", "und", "van", "von", "y", "zum", "zur"),
     }
 )
-"""Articles, "of" and "and". No German "die": people wish to."""
+"""Stop words: articles, "of" and "and". The German "die" is omitted because it is a keyword in English."""
 ALONE: Final = "!"
-"""What ends a phrase that counts only where it is all the text."""
+"""The suffix of a phrase that matches only the whole text."""
 ANY_LANGUAGE: Final = "names"
-"""Where the file has the phrases that all languages share."""
+"""The language key of the phrases that all languages share."""
 _PLURAL_CHARS_MIN: Final = 4
 _REMEMBERED_WORDS: Final = 65_536
 _INVISIBLE: Final = re.compile("[\u0300-\u036f\u00ad\u200b-\u200d\u2060\ufeff]+")
@@ -53,7 +53,7 @@ _UMLAUTS: Final = str.maketrans({"ä": "ae", "ö": "oe", "ü": "ue"})
 
 
 class WordsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The shape of the file: sets of words by name; class name -> language -> phrases, three times."""
+    """The schema of the keyword file: named word sets, sensitive phrases by category, and other phrases by language."""
 
     sets: dict[str, list[str]]
     classes: dict[str, dict[str, list[str]]]
@@ -63,19 +63,22 @@ class WordsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Kind(Enum):
-    """What a phrase does."""
+    """The role of a phrase in matching."""
 
     SPEAKS = auto()
-    """Of its class."""
+    """Indicates a sensitivity category."""
     ORDINARY = auto()
     DENIES = auto()
-    """What follows it."""
+    """Negates the phrase after it."""
     EXCLUDES = auto()
-    """What stands before it."""
+    """Negates the phrase before it."""
 
 
 class Phrase(NamedTuple):
-    """Its places, each any of some words; whether they only have to stand near; its class, general if it has none."""
+    """A compiled phrase. Each of its `places` is a slot that several words can fill.
+
+    `near` allows gaps and any order.
+    """
 
     places: tuple[int, ...]
     near: bool
@@ -85,12 +88,12 @@ class Phrase(NamedTuple):
 
 
 Found = Mapping[int, str]
-"""Place of a phrase -> the word of the list that a word of the text is."""
+"""Maps each slot that a word of the text can fill to the keyword that it matched."""
 NOTHING: Final[Found] = {}
 
 
 class Lexicon:
-    """All phrases, ready to be found by their words."""
+    """An index of all phrases by word."""
 
     def __init__(self, listed: WordsFile) -> None:
         self._sets = listed.sets
@@ -124,18 +127,18 @@ class Lexicon:
         self._start_chars = sorted({len(start) for start in self._starts})
         self._end_chars = sorted({len(end) for end in self._ends})
         self.places_of = lru_cache(_REMEMBERED_WORDS)(self._places_of)
-        """The places of phrases that a word of a text can take, and which word of the list it is for each."""
+        """Returns the slots that a word can fill, each with the matching keyword."""
 
     def single(self, place: int) -> list[Phrase]:
-        """The phrases of one word that is this one."""
+        """Return the one-word phrases for a slot."""
         return self._singles.get(place, [])
 
     def longer(self, first: int) -> dict[int, list[Phrase]]:
-        """The phrases of several words that begin with this one, by their second."""
+        """Return the multi-word phrases that start with a slot, keyed by their second slot."""
         return self._longer.get(first, {})
 
     def _places_of(self, word: str) -> Found:
-        """The places of phrases that a word of a text can take."""
+        """Return the slots that a word can fill."""
         folded = _folded(word)
         found = dict(self._exactly.get(word, NOTHING))
         for whole in _singulars(folded):
@@ -162,7 +165,7 @@ class Lexicon:
                     self._longer.setdefault(places[0], {}).setdefault(places[1], []).append(phrase)
 
     def _place(self, choice: str) -> int:
-        """The number of a place that any word of a choice can take."""
+        """Return the slot number for a set of alternative words, registering it if it is new."""
         if choice in self._places:
             return self._places[choice]
         place = self._places[choice] = len(self._places)
@@ -185,7 +188,7 @@ class Lexicon:
 
 
 def without_accents(text: str) -> str:
-    """The text with plain letters, and without invisible marks."""
+    """Remove accents and invisible characters."""
     return text if text.isascii() else _INVISIBLE.sub("", unicodedata.normalize("NFKD", text))
 
 
@@ -201,7 +204,7 @@ def _singulars(word: str) -> Iterator[str]:
 
 
 def _spellings(phrase: str) -> Iterator[list[str]]:
-    """A phrase as lists of words: what has a hyphen is written as two words, and as one."""
+    """Yield each spelling of a phrase as a word list. A hyphenated word is spelled both as two words and as one."""
     words = [word for word in phrase.split() if word not in SMALL_WORDS]
     for joints in product(*([" ", ""] if "-" in word else [""] for word in words)):
         yield " ".join(word.replace("-", joint) for word, joint in zip(words, joints, strict=True)).split()
@@ -209,7 +212,7 @@ def _spellings(phrase: str) -> Iterator[list[str]]:
 
 @cache
 def lexicon() -> Lexicon:
-    """The list that the network has."""
+    """Return the network's keyword index."""
     raw = files("consilium.ingest.classification").joinpath("sensitive_words.json").read_bytes()
     with codec.reading_types:
         words = msgspec.json.decode(raw, type=WordsFile)

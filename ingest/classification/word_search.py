@@ -1,10 +1,8 @@
-"""Which sensitive classes the words of a display or a text speak of, in seven languages (`sensitive_list`).
+"""Find sensitivity categories in free text by keyword, in seven languages (see `word_list`).
 
-What an ordinary phrase covers speaks of no class; the rest of the text still may. A comma ends an ordinary phrase, and
-a stop any phrase.
-
-What is denied speaks of no class either, where the denial is plain: "no history of depression", "denies suicidal
-thoughts or self-harm", "psychosis ruled out". "No psychiatric bed" still tells.
+Keywords inside an ordinary phrase are ignored. A comma ends an ordinary phrase, and a full stop ends any phrase.
+Clearly negated keywords are also ignored: "no history of depression", "denies suicidal thoughts or self-harm",
+"psychosis ruled out". "No psychiatric bed" still counts as sensitive.
 """
 
 from __future__ import annotations
@@ -32,38 +30,42 @@ from consilium.ingest.classification.word_list import (
 )
 
 NEAR_WORDS: Final = 6
-"""How many words apart the parts of `one & other` may stand."""
+"""The maximum distance in words between the parts of `one & other`."""
 REPEATS_MAX: Final = 500
-"""So often one word begins a phrase in one text: what it speaks of has shown long before."""
+"""The number of occurrences of one word that are examined in a text. Further ones are unlikely to add a category."""
 DENIABLE: Final = frozenset({PSYCHIATRY, SUBSTANCE_USE})
-"""Who denies violence may be the one who did it, and a negative test for HIV or a gene is as private as a positive."""
+"""Only these categories can be negated.
+
+A person who denies violence may be the perpetrator, and a negative HIV or genetic test is as private as a positive
+one.
+"""
 NAME_CHARS_MAX: Final = 120
 NAMES_KEPT_MAX: Final = 8_192
-"""What shorter texts speak of is kept, for so many of them."""
+"""The size of the result cache for short texts."""
 _WORD_CHARS_MAX: Final = 48
-"""Longer ones are no words, but identifiers and data."""
+"""Longer tokens are identifiers or data, not words."""
 _SHOUTED_WORDS_MIN: Final = 2
-"""In a longer text that is all capitals, these do not tell an abbreviation."""
+"""In all-capitals text with more words than this, capitals do not indicate an abbreviation."""
 _COMMA: Final = ","
 _STOP: Final = "."
 _OR: Final = frozenset({"or", "nor", "oder", "noch", "ou", "ni", "nem"})
 _FORM: Final = re.compile(r"[:=?]|\b(yes|ja|oui|sim|sí)\b", re.IGNORECASE)
-"""In a form, "no" may be the answer to what stands before it."""
+"""Detects forms, in which "no" may answer the previous question instead of negating the next word."""
 _JOINT: Final = "\x1f"
 _BROKEN_LINE: Final = re.compile(r"(?<=[^\W_])[-\u2010][ \t]*\r?\n[ \t]*(?=[^\W_])")
 _ABBREVIATION: Final = re.compile(r"(?<![^\W_])(?:[^\W\d_]\.){2,}(?:[^\W\d_](?![^\W_]))?")
-"""I.V.G. or H.I.V"""
+"""Matches dotted abbreviations such as I.V.G. or H.I.V"""
 _WORD: Final = re.compile(rf"[^\W_]+(?:{_JOINT}[^\W_]+)*|[,\n]|[.;](?!\d)")
 
 
 def sensitive_words(text: str) -> Mapping[int, str]:
-    """Sensitivity class (its code in `contracts.kernel.classes`) -> the word or phrase of the list that was found."""
+    """Map each sensitivity category found in the text (a `contracts.kernel.classes` code) to the matching keyword."""
     return _of_name(text) if len(text) <= NAME_CHARS_MAX else _of_text(text)
 
 
 @lru_cache(maxsize=NAMES_KEPT_MAX)
 def _of_name(text: str) -> Mapping[int, str]:
-    """The same names stand beside the codes of thousands of records."""
+    """Classify a short text, with caching because the same displays recur in thousands of records."""
     return MappingProxyType(_of_text(text))
 
 
@@ -83,11 +85,11 @@ def _of_text(text: str) -> dict[int, str]:
 
 
 Standing = tuple[Phrase, dict[int, str]]
-"""A phrase that stands in a text: its words, by their places there."""
+"""A phrase found in a text, with its words by position."""
 
 
 class _Listed(NamedTuple):
-    """The words of a text that any phrase has, by their place in it; the places where a clause has ended; each "or"."""
+    """A tokenised text: keyword matches by position, the positions of clause ends, and the positions of "or"."""
 
     words: dict[int, Found]
     ends: set[int]
@@ -95,10 +97,10 @@ class _Listed(NamedTuple):
 
 
 def _denied(found: Mapping[Kind, list[Standing]], listed: _Listed, *, is_form: bool) -> set[int]:
-    """The places of phrases that a denial reaches.
+    """Return the positions of negated phrases.
 
-    It stands right before a phrase, or before others that overlap it or that "or" joins to it, and the phrase ends the
-    clause; or it ends the clause itself, right behind the phrase.
+    A denial negates the next phrase, and phrases that overlap it or follow it after "or", if the phrase ends the
+    clause. An exclusion negates the phrase directly before it, if the exclusion ends the clause.
     """
     reached: dict[int, set[str]] = {}
     for phrase, where in () if is_form else found[Kind.DENIES]:
@@ -158,7 +160,10 @@ def _listed_words(text: str) -> _Listed:
 
 
 def _words(text: str) -> Iterator[str]:
-    """Without accents and small words; one that a line break divides is given as its parts and as one."""
+    """Yield words without accents, skipping stop words.
+
+    A word split across lines yields both its parts and the whole.
+    """
     text = _ABBREVIATION.sub(lambda match: match[0].replace(".", "") + " ", without_accents(text))
     for match in _WORD.finditer(_BROKEN_LINE.sub(_JOINT, text)):
         word = match[0]
@@ -172,7 +177,7 @@ def _words(text: str) -> Iterator[str]:
 
 
 def _phrases_found(listed: _Listed, phrases: Lexicon) -> Iterator[tuple[Phrase, dict[int, str]]]:
-    """Each phrase that stands in the text, and where."""
+    """Yield each phrase that occurs in the text, with its positions."""
     words, ends, _ = listed
     repeats: Counter[int] = Counter()
     for at, found in words.items():
@@ -195,12 +200,12 @@ def _phrases_found(listed: _Listed, phrases: Lexicon) -> Iterator[tuple[Phrase, 
 
 
 def _is_close_ordinary(phrase: Phrase) -> bool:
-    """Whether a comma ends it: "depression, cardiac failure" is not "cardiac depression"."""
+    """Return whether a comma breaks this phrase: "depression, cardiac failure" is not "cardiac depression"."""
     return phrase.kind is not Kind.SPEAKS and not phrase.near
 
 
 def _standing(phrase: Phrase, at: int, other: int, words: Mapping[int, Found]) -> dict[int, str]:
-    """Where the words of a phrase stand of which two are known; one compound word can have two that stand near."""
+    """Locate all words of a phrase, given its first two. One compound word can fill two slots of a `near` phrase."""
     if not phrase.near and other != at + 1:
         return {}
     where = {at: words[at][phrase.places[0]]}

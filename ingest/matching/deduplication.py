@@ -1,14 +1,13 @@
-"""Recognises what this institution recorded before, whatever file it comes in again.
+"""Detect records that this institution has already imported, from any file.
 
-An EHR exports a whole chart each time. Of that the journal knows each record by its name and its content: what is the
-same is left out, and what has another content under the same name is its new version, which takes its place. Order,
-blanks, and what a server writes into `meta` at each export (`versionId`, `lastUpdated`) make no difference.
+An EHR exports the whole chart each time. A record with known content is skipped, and new content under a known name
+becomes a new version. Key order, whitespace, `meta.versionId` and `meta.lastUpdated` are ignored.
 
-A name counts where nothing else can have it: an address, or an id of LASTING_ID_CHARS. Two systems both have an
-`Observation/7`: such a record is recorded beside the other, and somebody is told. Nothing is corrected by an older
-export, and what was erased does not come back.
+A name identifies a record only if it is a URL or an id of at least LASTING_ID_CHARS. Two systems may both have an
+`Observation/7`, so both records are kept and the operator is warned. An older export never replaces a newer version
+or restores an erased record.
 
-The journal keeps marks: hashes under a secret of the institution's wallet. Who finds the file cannot test a guess.
+The journal stores only hashes keyed with a wallet secret, so the file alone does not allow guessing.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ from consilium.ledger.state import StateReader
 LASTING_ID_CHARS: Final = 20
 MARK_BYTES: Final = 16
 FATES: Final = ("corrections.has_versions", "corrections.outdated", "corrections.too_many", "erasure.erased")
-"""What may have become of a record since, which leaves the new one standing by itself."""
+"""Errors that mean that the old record can no longer be replaced. The new record is then kept separately."""
 
 _SECRET: Final = Tag("consilium/intake-records/1")
 _MARK: Final = Tag("consilium/intake-record/1")
@@ -48,8 +47,11 @@ _JUST_RECORD: Final = Condition()
 
 @dataclass(slots=True)
 class Recognised:
-    """What is left to record, and why the rest is not. `corrected` has the outdated record for each new one, `same`
-    what is known already for each payload that came with an id."""
+    """The result of deduplication: the payloads to record, and counts of those skipped.
+
+    `corrected` maps each new version to the record that it replaces. `same` maps a skipped payload's id to the
+    existing record.
+    """
 
     payloads: list[Payload]
     noted: list[Recorded]
@@ -61,38 +63,37 @@ class Recognised:
     same: dict[bytes, bytes] = field(default_factory=dict)
 
     def leave_out(self, payload: Payload, known: Recorded) -> None:
-        """It is recorded already, as that."""
+        """Skip a payload as a duplicate of `known`."""
         self.known += 1
         self.stands_as(payload, known)
 
     def stands_as(self, payload: Payload, known: Recorded) -> None:
-        """Whoever names it by the id that it came with means that one."""
+        """Map the payload's id to the existing record."""
         if payload.record is not None:
             self.same[payload.record] = known.record
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """What a person should know of it."""
+        """Warnings for the operator."""
         told = []
         if self.older:
-            told.append(
-                f"records that are older than what was imported since, and are left out: {self.older}"
-            )
+            told.append(f"records skipped because a newer version was already imported: {self.older}")
         if self.erased:
             told.append(
-                f"records that were erased since they were imported, and are left out: {self.erased}. --again records "
-                "them all the same"
+                f"records skipped because they were erased after an earlier import: {self.erased}. Use "
+                "--again to import them anyway"
             )
         if self.alike:
             told.append(
-                f"records with the id of an earlier one and another content: {self.alike}. Such ids may come from two "
-                "systems, so both stand; if one corrects the other, say so with `consilium records correct`"
+                f"records with the id of an earlier record but different content: {self.alike}. The ids may "
+                "come from different systems, so both were kept. If one corrects the other, run `consilium "
+                "records correct`"
             )
         return tuple(told)
 
 
 class Recognising:
-    """For the files of one institution. Raises Refused `records.journal_unusable`."""
+    """Deduplicates one institution's imports. Raises Refused `records.journal_unusable`."""
 
     def __init__(self, session: Session, journal: IntakeJournal) -> None:
         self._session = session
@@ -106,8 +107,10 @@ class Recognising:
         *,
         again: bool = False,
     ) -> Recognised:
-        """Which of a patient's payloads are to be recorded; with `again` all of them. `conditions` are those of the
-        first payloads, in their order. Raises Refused `bundle.condition_failed`."""
+        """Select the payloads to record, or all of them if `again` is set. Raises Refused `bundle.condition_failed`.
+
+        `conditions` apply to the first payloads, in order.
+        """
         sorted_ = await asyncio.to_thread(self._sort, patient, payloads, conditions, again)
         pairs = list(sorted_.corrected.items())
         fates = await in_parts(pairs, lambda pair: self._standing(patient, pair[1]))
@@ -122,7 +125,7 @@ class Recognising:
         return sorted_
 
     async def correct(self, patient: bytes) -> int:
-        """Have new versions take the place of old ones, those too that an earlier run left behind. Returns how many."""
+        """Apply the patient's pending version replacements, also from earlier runs, and return their number."""
         waiting = await asyncio.to_thread(self._journal.corrections, patient)
         if not waiting or not await corrections.can_correct(self._session):
             return 0
@@ -138,7 +141,7 @@ class Recognising:
         return done
 
     async def _one(self, new: bytes, old: bytes) -> bool:
-        """The patient may have erased one of the two meanwhile, or somebody corrected it by hand."""
+        """Replace one record. Return False if either has been erased or corrected manually meanwhile."""
         try:
             await corrections.correct(self._session, {new: old})
         except Refused as refusal:
@@ -147,7 +150,7 @@ class Recognising:
             return False
         return True
 
-    # --- inside -------------------------------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     def _sort(
         self, patient: bytes, payloads: Sequence[Payload], conditions: Sequence[Condition | None], again: bool
@@ -226,14 +229,17 @@ class Recognising:
         has_id: bool,
         is_next: bool,
     ) -> bool:
-        """Whether it is to be recorded; where it is another's new version, that is noted. `is_next`: its sender saw
-        what it replaces, so that it is later whatever it says, and may say again what an earlier version said."""
+        """Return whether to record a payload, and note if it replaces a version.
+
+        `is_next` means that the sender saw the current version, so the payload is newer even if it repeats old
+        content.
+        """
         if not versions:
             if not (has_id and new.content in contents):
                 return True
             found.leave_out(
                 payload, contents[new.content]
-            )  # a search names it by its address, a bulk export by its id
+            )  # A search identifies a resource by URL, and a bulk export by id.
             return False
         newest = versions[-1]
         if new.content == newest.content or (not is_lasting and new.content in contents):
@@ -252,7 +258,7 @@ class Recognising:
         return True
 
     async def _standing(self, patient: bytes, record: bytes) -> bytes | None:
-        """The record, or what it was moved to within the chart; None where it was erased."""
+        """Return a record's current id, following moves within the chart, or None if it was erased."""
         state = CertifiedState(self._session.rpc)
         while (erased := await state.judge(partial(_is_erased, patient, record))) is not None:
             if not erased:
@@ -262,7 +268,7 @@ class Recognising:
 
 
 def _is_erased(patient: bytes, record: bytes, state: StateReader) -> bool | None:
-    """None where the patient never had it."""
+    """Return whether a record is erased, or None if it is not the patient's."""
     known = records.RECORDS.get(state, record)
     if known is None or records.patient_of(state, known) != patient:
         return None
@@ -270,7 +276,7 @@ def _is_erased(patient: bytes, record: bytes, state: StateReader) -> bool | None
 
 
 def _name_here(before: Sequence[Recorded], record: bytes) -> bytes | None:
-    """The name of what was recorded under an id of the ledger."""
+    """Return the hashed name of the record with this ledger id, or None."""
     return next((one.name for one in before if one.record == record), None)
 
 
@@ -293,7 +299,7 @@ def _meta(resource: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _content(resource: Mapping[str, Any]) -> str:
-    """The resource without what a server writes at each export, in one form."""
+    """Return a resource's canonical JSON without the `meta` fields that servers update."""
     meta = {name: part for name, part in _meta(resource).items() if name not in _OF_SERVERS}
     kept = {name: part for name, part in resource.items() if name != "meta"}
     return in_one_form({**kept, "meta": meta} if meta else kept)
@@ -304,7 +310,7 @@ def _is_address(url: str) -> bool:
 
 
 def _name(payload: Payload, resource: Mapping[str, Any]) -> str:
-    """How its system names it; its content where it has no name."""
+    """Return a resource's URL or `Type/id`, or else its content."""
     header = payload.header
     if _is_address(header.full_url):
         return header.full_url
@@ -323,7 +329,7 @@ def _version(secret: bytes, resource: Mapping[str, Any]) -> bytes:
 
 
 def _updated_ms(resource: Mapping[str, Any]) -> int:
-    """When its system changed it last; 0 where it does not say."""
+    """Return `meta.lastUpdated` in milliseconds, or 0 if it is missing or invalid."""
     said = _meta(resource).get("lastUpdated")
     try:
         return max(0, moment(said).start_ms or 0) if isinstance(said, str) else 0
@@ -332,7 +338,7 @@ def _updated_ms(resource: Mapping[str, Any]) -> int:
 
 
 def _identifiers(resource: Mapping[str, Any]) -> list[str]:
-    """Its identifiers as searches have them: `system|value`, and the value alone."""
+    """Return a resource's identifiers as search tokens: both `system|value` and the value alone."""
     said = resource.get("identifier")
     found: dict[str, None] = {}
     for one in said if isinstance(said, list) else [said]:

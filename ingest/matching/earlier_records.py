@@ -1,9 +1,8 @@
-"""Which classes the records have that this institution imported earlier, so that a later report on one gets them too.
+"""Remember the sensitivity categories of imported records, so that later records can inherit them.
 
-A laboratory's result comes days after the order, in a file of its own, and names that order by reference. The journal
-keeps a mark for each sensitive class of each name that others may refer to. A mark is a hash under a secret of the
-institution's wallet: who finds the file, or a backup of it, learns neither what it names nor of which class it is. With
-another wallet the marks say nothing, and later files are classified by what they say themselves.
+A laboratory result arrives days after the order that it references. The journal stores a keyed hash of each pair of
+reference and sensitive category, which reveals neither without the institution's wallet. With a different wallet
+the hashes do not match, and later files are classified by their own content only.
 """
 
 from __future__ import annotations
@@ -23,14 +22,14 @@ _MARK: Final = Tag("consilium/intake-class/1")
 
 
 class EarlierClasses:
-    """See the module. Methods block for the disk; they raise Refused `records.journal_unusable`."""
+    """Stores and looks up earlier records' categories. Methods block, and raise Refused `records.journal_unusable`."""
 
     def __init__(self, journal: IntakeJournal, institution: Wallet) -> None:
         self._journal = journal
         self._root = institution.root
 
     def known(self, patient: bytes, references: Iterable[str]) -> dict[str, tuple[int, ...]]:
-        """The sensitive classes of what a patient's new records refer to, by the plain reference."""
+        """Return the sensitive categories of the given references, for those that have any."""
         marks = self._journal.marks(patient)
         if not marks:
             return {}
@@ -42,7 +41,7 @@ class EarlierClasses:
         return {reference: classes for reference, classes in found.items() if classes}
 
     def note(self, patient: bytes, classes: Mapping[str, Sequence[int]]) -> None:
-        """From now on these names are known, with their sensitive classes. Durable on return."""
+        """Durably store the sensitive categories of these references."""
         secret = self._secret(patient)
         self._journal.mark(
             patient,

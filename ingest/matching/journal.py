@@ -1,15 +1,14 @@
-"""What an institution imported already: of which person under which account, and which files.
+"""The import journal: the institution's local database of patients, imported files and records.
 
-It stands beside the node's keys, for its institution only: the keys of persons can be guessed back to medical record
-numbers, so they never leave the institution. The chain cannot know any of it. An import is noted before its first
-anchor with the id of its bundle, and once more when it is done: after a crash or a lost answer the chain itself says
-whether that bundle became whole. The transaction that makes it whole is kept before it leaves and until it is done: it
-may still wait somewhere for its block, and only who sends it again learns what became of it.
+It must never leave the institution, because its patient keys can be brute-forced to medical record numbers.
+Demographics are stored only as salted hashes (`ingest/validation/demographics.py`), but an operator's reason for
+confirming a patient is stored as text. `forget` erases everything about a patient.
 
-Of a person it knows the record numbers, as keys, and birth date, sex and names as marks under a salt of their own
-(`ingest/validation/demographics.py`), never as text. The released program (499cb9f) wrote the tables `account`,
-`import` and `closing` as they are here; an account that only it has seen has no traits yet. Where somebody confirmed
-a person, the reason is kept, in their words. `forget` destroys all of it.
+An import is journalled before its first transaction and again on completion. The completing transaction is saved
+before it is sent, so that it can be resubmitted after a crash to learn its outcome.
+
+Release 499cb9f wrote the tables `account`, `import` and `closing` in the same format. Its accounts have no
+demographics.
 """
 
 from __future__ import annotations
@@ -61,9 +60,10 @@ CREATE INDEX IF NOT EXISTS number_identity ON number (identity);
 
 
 class Noted(NamedTuple):
-    """An import of a file that was begun: the ids of bundle and patient (16 bytes each), and whether it was done.
+    """A started import: its bundle and patient ids (16 bytes each), and whether it finished.
 
-    `closing` is the signed transaction that makes the bundle whole; None where none left, or the import is done."""
+    `closing` is the signed transaction that completes the bundle, or None if it is unsent or the import finished.
+    """
 
     bundle: bytes
     patient: bytes
@@ -72,8 +72,10 @@ class Noted(NamedTuple):
 
 
 class Recorded(NamedTuple):
-    """A record as it is known again: marks of its name, content and version, and of its identifiers, one behind the
-    other (`ingest/matching/deduplication.py`). `updated_ms` is 0 where its system did not say."""
+    """A record's fingerprint for deduplication: keyed hashes of its name, content, version and identifiers.
+
+    `marks` concatenates the identifier hashes. `updated_ms` is 0 if the source gave no time.
+    """
 
     record: bytes
     name: bytes
@@ -84,14 +86,15 @@ class Recorded(NamedTuple):
 
     @property
     def identifiers(self) -> list[bytes]:
-        """The marks of its identifiers."""
+        """The hashes of the record's identifiers."""
         return [self.marks[start : start + 16] for start in range(0, len(self.marks), 16)]
 
 
 class KnownPerson(NamedTuple):
-    """What is known of whose an account is.
+    """The patient behind an account.
 
-    `person` names the account among the institution's wallets. `traits` are None where nobody has compared any yet."""
+    `person` is the key that names their wallet, and `traits` may be unknown (None).
+    """
 
     identity: bytes
     person: PatientKey
@@ -100,7 +103,7 @@ class KnownPerson(NamedTuple):
 
 
 class Confirmation(NamedTuple):
-    """Somebody said that a file is of an account's person although something differed, and why."""
+    """An operator's confirmation that a file belongs to a patient despite differing demographics."""
 
     file: bytes
     differing: str
@@ -109,31 +112,31 @@ class Confirmation(NamedTuple):
 
 
 class IntakeJournal:
-    """See the module. Methods block for the disk. They raise Refused `records.journal_unusable`."""
+    """The import journal's database. Methods block on disk I/O and raise Refused `records.journal_unusable`."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def require_same_person(self, identity: bytes, person: PatientKey) -> None:
-        """Raises Refused `bundle.another_patient` where the account is another person's."""
+        """Raise Refused `bundle.another_patient` if the account is registered under a different patient key."""
         with self._open() as journal:
             found = journal.execute("SELECT person FROM account WHERE identity = ?", (identity,)).fetchone()
         if found is not None and found[0] != person:
             raise _another(identity)
 
     def person(self, identity: bytes) -> PatientKey | None:
-        """Whose an account is; None where it is not known here."""
+        """Return an account's patient key, or None if the account is unknown."""
         with self._open() as journal:
             found = journal.execute("SELECT person FROM account WHERE identity = ?", (identity,)).fetchone()
         return None if found is None else PatientKey(found[0])
 
     def known(self, identity: bytes) -> KnownPerson | None:
-        """What is known of whose an account is; None where it is not known here."""
+        """Return the patient behind an account, or None if the account is unknown."""
         with self._open() as journal:
             return _known(journal, identity)
 
     def known_by(self, person: PatientKey) -> list[KnownPerson]:
-        """Whose accounts have this key, by their name or by one of their record numbers."""
+        """Return the patients that have this key, as their main key or as a medical record number."""
         asked = (
             "SELECT identity FROM account WHERE person = ? UNION SELECT identity FROM number WHERE person = ?"
         )
@@ -142,7 +145,7 @@ class IntakeJournal:
             return [known for (identity,) in rows if (known := _known(journal, identity)) is not None]
 
     def note_known(self, known: KnownPerson, confirmed: Confirmation | None = None) -> None:
-        """From now on this is known of the account's person. Raises as `require_same_person`. Durable on return."""
+        """Durably store a patient's numbers, demographics and any confirmation. Raises as `require_same_person`."""
         with self._open() as journal:
             journal.execute("INSERT OR IGNORE INTO account VALUES (?, ?)", (known.identity, known.person))
             found = journal.execute(
@@ -163,7 +166,7 @@ class IntakeJournal:
                 )
 
     def confirmations(self, identity: bytes) -> list[Confirmation]:
-        """What somebody confirmed of an account's person, the oldest first."""
+        """Return an account's confirmations, oldest first."""
         asked = (
             "SELECT file, differing, reason, at_ms FROM confirmation WHERE identity = ? ORDER BY at_ms, rowid"
         )
@@ -171,20 +174,20 @@ class IntakeJournal:
             return [Confirmation(*row) for row in journal.execute(asked, (identity,))]
 
     def marks(self, identity: bytes) -> frozenset[bytes]:
-        """What is kept of the classes of an account's records (`ingest/matching/earlier_records.py`)."""
+        """Return the category hashes of an account's records (`ingest/matching/earlier_records.py`)."""
         with self._open() as journal:
             rows = journal.execute("SELECT mark FROM class_mark WHERE identity = ?", (identity,))
             return frozenset(mark for (mark,) in rows)
 
     def mark(self, identity: bytes, marks: Iterable[bytes]) -> None:
-        """Keep more of them. Durable on return."""
+        """Durably add category hashes for an account."""
         with self._open() as journal:
             journal.executemany(
                 "INSERT OR IGNORE INTO class_mark VALUES (?, ?)", [(identity, one) for one in marks]
             )
 
     def recorded(self, identity: bytes) -> list[Recorded]:
-        """What was recorded for an account, oldest first: of imports that are done."""
+        """Return the fingerprints of an account's records from finished imports, oldest first."""
         asked = (
             "SELECT record, name, content, version, updated_ms, identifiers FROM recorded JOIN import USING (bundle) "
             "WHERE recorded.identity = ? AND done = 1 ORDER BY recorded.rowid"
@@ -195,8 +198,10 @@ class IntakeJournal:
     def note_recorded(
         self, identity: bytes, bundle: bytes, noted: Iterable[Recorded], outdated: Mapping[bytes, bytes]
     ) -> None:
-        """What a bundle is about to record, and what takes another's place with it. It counts once the import is done.
-        Durable on return."""
+        """Durably store a bundle's fingerprints and version replacements.
+
+        They take effect when the import finishes.
+        """
         with self._open() as journal:
             journal.executemany(
                 "INSERT OR REPLACE INTO recorded VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
@@ -208,7 +213,7 @@ class IntakeJournal:
             )
 
     def corrections(self, identity: bytes) -> dict[bytes, bytes]:
-        """Which record is to take the place of which other, of imports that are done: oldest first."""
+        """Map each new version to the record that it must still replace, for finished imports, oldest first."""
         asked = (
             "SELECT record, outdated FROM correction JOIN import USING (bundle) WHERE correction.identity = ? "
             "AND done = 1 ORDER BY correction.rowid"
@@ -217,14 +222,14 @@ class IntakeJournal:
             return dict(journal.execute(asked, (identity,)).fetchall())
 
     def corrected(self, record: bytes) -> None:
-        """A record took the other's place. Durable on return."""
+        """Durably mark a version replacement as done."""
         with self._open() as journal:
             journal.execute("DELETE FROM correction WHERE record = ?", (record,))
 
     def forget(self, identity: bytes) -> int:
-        """Destroy all that says whose an account is, and which files were imported for it. Returns how many imports.
+        """Erase everything about an account, and return the number of its imports.
 
-        What is deleted is overwritten, and the file is written anew without it. Durable on return.
+        Deleted rows are overwritten, and the database is vacuumed.
         """
         with self._open() as journal:
             theirs = "SELECT bundle FROM import WHERE identity = ?"
@@ -245,7 +250,7 @@ class IntakeJournal:
         return count
 
     def imports(self, file: bytes) -> list[Noted]:
-        """The imports of a file (its SHA-256) that were begun."""
+        """Return the started imports of a file, given its SHA-256."""
         with self._open() as journal:
             rows = journal.execute(
                 "SELECT bundle, identity, done, raw FROM import LEFT JOIN closing USING (bundle) WHERE file = ?",
@@ -254,12 +259,12 @@ class IntakeJournal:
             return [Noted(bundle, identity, bool(done), raw) for bundle, identity, done, raw in rows]
 
     def begin(self, file: bytes, patient: bytes, bundle: bytes) -> None:
-        """An import begins. Durable on return."""
+        """Durably record the start of an import."""
         with self._open() as journal:
             journal.execute("INSERT INTO import VALUES (?, ?, ?, 0)", (bundle, file, patient))
 
     def close(self, bundle: bytes, raw: bytes) -> None:
-        """The signed transaction that makes the bundle whole is about to leave. Durable on return."""
+        """Durably save the signed transaction that completes a bundle, before it is sent."""
         with self._open() as journal:
             journal.execute("INSERT INTO closing VALUES (?, ?)", (bundle, raw))
 
@@ -269,7 +274,7 @@ class IntakeJournal:
             journal.execute("DELETE FROM closing WHERE bundle = ?", (bundle,))
 
     def finish(self, bundle: bytes) -> None:
-        """An import is done. Durable on return."""
+        """Durably mark an import as finished."""
         with self._open() as journal:
             journal.execute("DELETE FROM closing WHERE bundle = ?", (bundle,))
             journal.execute("UPDATE import SET done = 1 WHERE bundle = ?", (bundle,))
@@ -303,4 +308,4 @@ def _known(journal: sqlite3.Connection, identity: bytes) -> KnownPerson | None:
 
 
 def _another(identity: bytes) -> Refused:
-    return Refused("bundle.another_patient", f"the account {identity.hex()} is another person's")
+    return Refused("bundle.another_patient", f"the account {identity.hex()} belongs to another person")

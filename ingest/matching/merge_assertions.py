@@ -1,6 +1,6 @@
-"""What a message says of two patients, for whoever knows the persons: which accounts it is about, and what to type.
+"""Explain a message's patient merge or link assertion to the operator, with the command that applies it.
 
-A message alone links, parts and moves nothing: wrong merges are common enough to have messages that undo them.
+Assertions are never applied automatically, because wrong merges are common.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from consilium.ingest.readers.reader import Claim
 from consilium.ingest.validation.patient_identifiers import says_who
 
 SAID: Final = {
-    "one": "says that two patients are one",
-    "two": "says that two patients are not one after all",
-    "moved": "says that records belong to another patient",
+    "one": "reports that two patients are the same person",
+    "two": "reports that two linked patients are different people",
+    "moved": "reports that records belong to another patient",
 }
 
 
 def accounts(
     journal: IntakeJournal, numbers: Sequence[Mapping[str, Any]], systems: Iterable[str]
 ) -> list[bytes]:
-    """The accounts that have one of the numbers."""
+    """Return the accounts that have any of these identifiers."""
     said = says_who({"identifier": list(numbers)}, None, systems)
     return list(
         dict.fromkeys(one.identity for key in said.keys for one in journal.known_by(key) if one.identity)
@@ -32,8 +32,10 @@ def accounts(
 
 
 def command(claim: Claim, sides: Sequence[Sequence[bytes]], node: str, patients: Path | None) -> str | None:
-    """What does it, where there is something to do: for one account on each side, and not the same. `node` is the
-    node's folder, `patients` that of the wallets."""
+    """Return the command that applies an assertion, or None unless each side is exactly one distinct account.
+
+    `node` is the node's folder, and `patients` is the folder of patient wallets.
+    """
     if any(len(side) != 1 for side in sides) or sides[0] == sides[1]:
         return None
     mine, theirs = (side[0].hex() for side in sides)
@@ -49,14 +51,18 @@ def command(claim: Claim, sides: Sequence[Sequence[bytes]], node: str, patients:
 
 
 def told(claim: Claim, sides: Sequence[Sequence[bytes]], typed: str | None) -> str:
-    """What there is to do, in a sentence. `typed` is the command."""
+    """Return a sentence that tells the operator what to do. `typed` is the command, if there is one."""
     mine, theirs = (", ".join(one.hex() for one in side) for side in sides)
     if not mine or not theirs:
         if not mine and not theirs:
-            return "No account here has their numbers: there is nothing to do."
+            return "No account here has these identifiers: there is nothing to do."
         return f"Only account {mine or theirs} is known here: there is nothing to do."
     if mine == theirs:
-        way = "look whose its records are" if claim.says == "two" else "there is nothing to do"
-        return f"Both numbers are those of account {mine}: {way}."
+        way = (
+            "check which patient each of its records belongs to"
+            if claim.says == "two"
+            else "there is nothing to do"
+        )
+        return f"Both identifiers belong to account {mine}: {way}."
     way = f": {typed}" if typed is not None else ", with both wallets (docs/guides/users/cli.md)"
-    return f"Nothing was changed. If you know that it is so of accounts {mine} and {theirs}{way}"
+    return f"Nothing was changed. If you have verified this for accounts {mine} and {theirs}, apply it{way}"

@@ -1,12 +1,12 @@
-"""Whose a file is: the account that it belongs to, or a refusal that says how to say it.
+"""Match a file to a patient's account, or raise an error that explains how to specify the patient.
 
-Two charts in one account open together, and two accounts of one person hide half of a chart. So an account is found by
-a record number that names one person (`ingest/validation/patient_identifiers.py`), and birth date, sex and name must
-not speak against it: one difference is told, for people marry and newborns get their names, and two refuse the file
-until somebody who knows the person confirms it. Nothing is ever found by birth date, sex and name alone.
+A false match exposes one patient's chart to another, and a missed match splits a chart. Matching therefore requires
+a unique medical record number (`ingest/validation/patient_identifiers.py`), checked against birth date, sex and
+name. One difference gives a warning, because names change. Two require the operator's confirmation. Demographics
+alone never match.
 
-Files of one run are compared with those before them too, so that all are decided before the first is imported. What
-differs is told by the name of its element, never by its value.
+Files are also compared with earlier files of the run, so all are matched before any is imported. Messages name the
+differing elements, never their values.
 """
 
 from __future__ import annotations
@@ -40,37 +40,38 @@ from consilium.runtime.clock import wall_ms
 
 REASON_CHARS_MAX: Final = 1_000
 DIFFERENCES_MAX: Final = 1
-"""So many may differ without anybody's word."""
+"""The number of demographic fields that may differ without confirmation."""
 NUMBER: Final = "Patient.identifier"
-NO_NUMBER: Final = "it has no record number that names one person, so its patient is new here"
+NO_NUMBER: Final = "it has no unique medical record number, so its patient is treated as new"
 
 
 class Document(Protocol):
-    """A checked file."""
+    """A validated file."""
 
     @property
     def bundle(self) -> Bundle:
-        """What is in it."""
+        """The file's resources."""
         ...
 
     @property
     def sha256(self) -> bytes:
-        """The digest of its bytes."""
+        """The SHA-256 of the file."""
         ...
 
 
 class Wallets(Protocol):
-    """The accounts whose wallets are at hand."""
+    """A lookup of the patient wallets that are available locally."""
 
     def known(self, key: PatientKey) -> bytes | None:
-        """The identity of the wallet with this name."""
+        """Return the identity of the wallet for a patient key, or None."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Word:
-    """What somebody says of whose the files are: this account's (16 bytes), or a new patient's, and why it is the same
-    person though something differs."""
+    """The operator's instruction: use this account (16 bytes), create a new patient, or accept differences for
+    `reason`.
+    """
 
     patient: bytes | None = None
     new: bool = False
@@ -78,12 +79,12 @@ class Word:
 
     def __post_init__(self) -> None:
         if len(self.reason) > REASON_CHARS_MAX:
-            raise Refused("cli.bad_value", f"a reason has at most {REASON_CHARS_MAX} characters")
+            raise Refused("cli.bad_value", f"the reason may have at most {REASON_CHARS_MAX} characters")
 
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """Whose a file is. `known.identity` is empty until the account is open. `notes` are for a person to look at."""
+    """A file's matched patient, with warnings. `known.identity` is empty until the account is created."""
 
     known: KnownPerson
     notes: tuple[str, ...] = ()
@@ -92,23 +93,23 @@ class Owner:
 
 @dataclass(frozen=True, slots=True)
 class _Asked:
-    """A file, and what its Patient says."""
+    """A file with its Patient resource and identifiers."""
 
     file: Document
     said: Said
     patient: Mapping[str, Any]
 
     def traits(self, known: Traits | None) -> Traits:
-        """What it tells of the person, to be compared with what is known."""
+        """Hash the file's demographics with the salt of `known`, so that they can be compared."""
         return read_traits(self.patient, secrets.token_bytes(SALT_BYTES) if known is None else known.salt)
 
     def confirmed(self, differing: Sequence[str], reason: str) -> Confirmation:
-        """That somebody confirmed the person."""
+        """Return a record of the operator's confirmation."""
         return Confirmation(self.file.sha256, ", ".join(differing), reason, wall_ms())
 
 
 class Whose:
-    """Decides for the files of one run. Methods block for the disk."""
+    """Matches the files of one import run to patients. Methods block on disk I/O."""
 
     def __init__(
         self, wallets: Wallets, journal: IntakeJournal, systems: Iterable[str] = (), word: Word | None = None
@@ -119,19 +120,23 @@ class Whose:
         self._word = word or Word()
         self._found: dict[PatientKey, bytes | None] = {}
         self._people: dict[PatientKey, KnownPerson] = {}
-        """By the names of their accounts: what the run knows so far."""
+        """The patients seen in this run, by main key."""
         self._names: dict[PatientKey, dict[PatientKey, None]] = {}
-        """Which of these accounts have a key."""
+        """Maps each key to the main keys of the patients that have it."""
         self._owners: dict[bytes, Owner] = {}
 
     @property
     def named(self) -> bool:
-        """Whether somebody named the account."""
+        """Whether the operator specified the account."""
         return self._word.patient is not None
 
     def owner(self, file: Document) -> Owner:
-        """Whose the file is. Raises Refused `bundle.another_patient`, `bundle.person_differs`, `bundle.person_unclear`,
-        `records.journal_unusable`, and `wallet.*`."""
+        """Return the file's patient.
+
+        Raises:
+            Refused: `bundle.another_patient`, `bundle.person_differs`, `bundle.person_unclear`,
+                `records.journal_unusable` or `wallet.*`.
+        """
         found = self._owners.get(file.sha256)
         if found is None:
             found = self._decide(file)
@@ -142,16 +147,16 @@ class Whose:
         return found
 
     def opened(self, file: Document, identity: bytes) -> None:
-        """The account of the file's owner is open: keep what is known of them. Durable on return."""
+        """Durably record the file's patient under their account, once that exists."""
         owner = self.owner(file)
-        # What later files of the run told belongs to the person too, but is noted with them.
+        # Details from later files of the run are stored when those files are imported.
         known = owner.known._replace(identity=identity)
         self._journal.note_known(known, owner.confirmed)
         self._owners[file.sha256] = replace(owner, known=known, confirmed=None)
         self._found[known.person] = identity
         self._people[known.person] = self._people[known.person]._replace(identity=identity)
 
-    # --- deciding -----------------------------------------------------------------------------------------------------
+    # --- matching -----------------------------------------------------------------------------------------------------
 
     def _decide(self, file: Document) -> Owner:
         entry = file.bundle.patient
@@ -166,7 +171,7 @@ class Whose:
         return self._same_file(asked) or self._numbered(asked, by_number) or self._released(asked)
 
     def _named(self, asked: _Asked, identity: bytes) -> Owner:
-        """The account that somebody named."""
+        """Check the file against the account that the operator specified."""
         known = self._known(identity)
         found = {one.identity for key in asked.said.keys for one in self._journal.known_by(key)} - {identity}
         if known is None:
@@ -175,31 +180,32 @@ class Whose:
         if self._wallet(known.person) != identity:
             raise Refused(
                 "bundle.person_unclear",
-                f"no wallet of account {identity.hex()} is there: give --patient-wallet, or the folder that has it, or "
-                "leave --patients out to record without the wallet",
+                f"no wallet was found for account {identity.hex()}: give --patient-wallet or the folder that "
+                "has it, or omit --patients to record without the wallet",
             )
         told = asked.traits(known.traits)
         if known.traits is None:
-            # Stored by the released program, which kept its key and nothing else.
+            # Release 499cb9f stored only the patient key.
             same = known.person in (*asked.said.keys, *(one.key for one in asked.said.released))
             return self._accept(asked, known, () if same else (NUMBER,), refused=not same, named=True)
         differing = differences(known.traits, told)
         refused = len(differing) > DIFFERENCES_MAX
         if differing and not {number.key for number in known.numbers} & set(asked.said.keys):
-            # No number speaks for it: that somebody took the right wallet, something else must.
+            # No record number matches, so at least the name or birth date must agree.
             refused = refused or not something_agrees(known.traits, told)
         if _other_number(known, asked.said):
             differing, refused = (NUMBER, *differing), not agree(known.traits, told)
         owner = self._accept(asked, known, differing, refused=refused, named=True)
         if found:
             note = (
-                f"account {_listed(one.hex() for one in found)} has the same record number: two of one person"
+                f"account {_listed(one.hex() for one in found)} has the same record number: this patient may "
+                "have two accounts"
             )
             return replace(owner, notes=(*owner.notes, note))
         return owner
 
     def _same_file(self, asked: _Asked) -> Owner | None:
-        """The account for which the same bytes were imported before."""
+        """Match the account for which the identical file was imported before."""
         for noted in self._journal.imports(asked.file.sha256):
             known = self._known(noted.patient)
             if known is not None and self._wallet(known.person) == noted.patient:
@@ -212,7 +218,7 @@ class Whose:
         return None
 
     def _numbered(self, asked: _Asked, found: Sequence[KnownPerson]) -> Owner | None:
-        """The account that has one of the file's record numbers."""
+        """Match the account that has one of the file's medical record numbers."""
         if not found:
             return None
         here = [
@@ -228,16 +234,18 @@ class Whose:
             several = _listed(dict.fromkeys(one.identity.hex() or "that of an earlier file" for one in found))
             raise Refused(
                 "bundle.person_unclear",
-                f"its record numbers are those of several accounts: {several}. Import this file by itself, and say "
-                "whose it is with --patient ID",
+                f"its record numbers belong to several accounts: {several}. Import this file separately, and "
+                "choose the account with --patient ID",
             )
         (known,) = here
         differing = () if known.traits is None else differences(known.traits, asked.traits(known.traits))
         return self._accept(asked, known, differing, refused=len(differing) > DIFFERENCES_MAX)
 
     def _released(self, asked: _Asked) -> Owner:
-        """The account that the released program opened under something that does not count, if it is this person's
-        beyond doubt, or somebody says so; else a new one."""
+        """Match an account that release 499cb9f keyed by a non-unique identifier, or else create a new patient.
+
+        The match must be certain or confirmed by the operator.
+        """
         notes: dict[str, None] = {}
         for released, known in self._by_released(asked.said):
             told = asked.traits(known.traits)
@@ -253,23 +261,26 @@ class Whose:
             if not released.nobody:
                 raise Refused(
                     "bundle.person_unclear",
-                    f"account {known.identity.hex()} was opened under an identifier that several people can have. "
-                    'Import this file by itself: with --confirm-person "HOW YOU KNOW" if it is the same person, with '
-                    "--patient new if not",
+                    f"account {known.identity.hex()} was opened under an identifier that several people can "
+                    'have. Import this file separately: with --confirm-person "HOW YOU KNOW" if it is the '
+                    "same person, or with --patient new if not",
                 )
-            note = f"account {known.identity.hex()} was opened under something that this file has too, and many others"
-            notes[f"{note}: if it is the same person's, import their files with --patient"] = None
+            note = (
+                f"account {known.identity.hex()} was opened under a placeholder identifier that this file "
+                "also has"
+            )
+            notes[f"{note}: if it is the same person, import their files with --patient"] = None
         opened = self._new(asked, taken=False)
         return replace(opened, notes=(*notes, *opened.notes))
 
     def _new(self, asked: _Asked, *, taken: bool) -> Owner:
-        """A new patient."""
+        """Treat the file's patient as new."""
         key = self._name(asked, taken=taken)
         known = KnownPerson(self._wallet(key) or b"", key, asked.said.all, asked.traits(None))
         return Owner(known, () if asked.said.keys else (NO_NUMBER,))
 
     def _name(self, asked: _Asked, *, taken: bool) -> PatientKey:
-        """How a new account is named: by the best record number, or by the file if another account has that."""
+        """Choose a new account's key: its best record number, or the file's hash if there is none or it is taken."""
         return asked.said.keys[0] if asked.said.keys and not taken else document_key(asked.file.sha256)
 
     def _accept(
@@ -281,16 +292,19 @@ class Whose:
         refused: bool,
         named: bool = False,
     ) -> Owner:
-        """The account, unless too much speaks against it and nobody confirmed the person."""
+        """Accept a match with its differences.
+
+        If `refused` is set, raise an error unless the operator confirmed it.
+        """
         reason = self._word.reason
         if refused and not reason:
             raise _differs(known, differing, named=named)
         if differing and not reason:
-            # What may be another person's is not learnt.
+            # Do not store unconfirmed details, because they may be another person's.
             account = f"account {known.identity.hex()}" if known.identity else "a patient of an earlier file"
             note = (
-                f"{_told(differing)} what is known of {account}: check that it is the same person, and say so with "
-                '--confirm-person "HOW YOU KNOW"'
+                f"{_told(differing)} what is known of {account}: check that it is the same person, and "
+                'confirm with --confirm-person "HOW YOU KNOW"'
             )
             return Owner(known, (note,))
         told = asked.traits(known.traits)
@@ -300,10 +314,10 @@ class Whose:
         )
         return Owner(learnt, (), asked.confirmed(differing, reason) if differing else None)
 
-    # --- what is known ------------------------------------------------------------------------------------------------
+    # --- lookups ------------------------------------------------------------------------------------------------------
 
     def _by_number(self, said: Said) -> list[KnownPerson]:
-        """Whose accounts have one of the numbers; an outdated one counts where no current one is known."""
+        """Return the patients with one of the current record numbers, or failing that, a former one."""
         for numbers in (said.numbers, said.former):
             found = {one.identity or one.person: one for number in numbers for one in self._with(number.key)}
             if found:
@@ -311,7 +325,7 @@ class Whose:
         return []
 
     def _by_released(self, said: Said) -> list[tuple[ReleasedKey, KnownPerson]]:
-        """The accounts at hand that the released program may have opened for this patient, the surest first."""
+        """Return the local accounts that release 499cb9f may have created for this patient, most reliable first."""
         return [
             (released, known)
             for released in sorted(said.released, key=lambda one: (not one.trusted, one.nobody))
@@ -320,7 +334,7 @@ class Whose:
         ]
 
     def _with(self, key: PatientKey) -> list[KnownPerson]:
-        """Whose accounts have this key: in the journal, in this run, or by the name of a wallet."""
+        """Return the patients with this key, from the journal, the current run and the wallet names."""
         found = {known.identity: self._newest(known) for known in self._journal.known_by(key)}
         wallet = self._wallet(key)
         if wallet is not None and wallet not in found:
@@ -339,13 +353,13 @@ class Whose:
         return known if met is None or met.identity != known.identity else met
 
     def _wallet(self, key: PatientKey) -> bytes | None:
-        if key not in self._found:  # to open a wallet takes a while
+        if key not in self._found:  # Cache the result, because opening a wallet is slow.
             self._found[key] = self._wallets.known(key)
         return self._found[key]
 
 
 def _other_number(known: KnownPerson, said: Said) -> bool:
-    """Whether one institution gave the two different numbers."""
+    """Return whether the patient and the file have different numbers in the same identifier system."""
     for system in {number.system for number in said.numbers} - {""}:
         theirs = {number.key for number in known.numbers if number.system == system}
         if theirs and theirs.isdisjoint(said.keys):
@@ -355,7 +369,7 @@ def _other_number(known: KnownPerson, said: Said) -> bool:
 
 def _differs(known: KnownPerson, differing: Sequence[str], *, named: bool) -> Refused:
     account = f"account {known.identity.hex()}" if known.identity else "a patient of an earlier file"
-    same = 'If it is the same person, import this file by itself with --confirm-person "HOW YOU KNOW"'
+    same = 'If it is the same person, import this file separately with --confirm-person "HOW YOU KNOW"'
     if named:
         return Refused("bundle.another_patient", f"{_told(differing)} what is known of {account}. {same}")
     detail = (
@@ -372,9 +386,9 @@ def _told(differing: Sequence[str]) -> str:
 def _elsewhere(accounts: Iterable[bytes]) -> Refused:
     return Refused(
         "bundle.person_unclear",
-        f"its patient has account {_listed(one.hex() for one in accounts)}, whose wallet is not in this folder. Give "
-        "the folder that has it, or --patient-wallet, or --patient ID alone to record without the wallet; if it is "
-        "another person, import this file by itself with --patient new",
+        f"its patient has account {_listed(one.hex() for one in accounts)}, whose wallet is not in this "
+        "folder. Give the folder that has it, or --patient-wallet, or --patient ID alone to record without "
+        "the wallet. If it is another person, import this file separately with --patient new",
     )
 
 

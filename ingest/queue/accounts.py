@@ -1,7 +1,6 @@
-"""The accounts of patients whose records come in by themselves: by a wallet in a folder, or by their id.
+"""Resolve the accounts of patients in the ingestion queue, by wallet file or by id.
 
-To open a wallet takes a tenth of a second by design. Whose something is must be known at once, and the names of the
-files say it.
+Decrypting a wallet deliberately takes 0.1 s, so account ids are read from the file names instead.
 """
 
 from __future__ import annotations
@@ -19,8 +18,10 @@ ID_CHARS: Final = 32
 
 
 class Accounts:
-    """Implements `intake.whose.Wallets`. Without a `folder` nobody new is taken in; it is made for the first who is.
-    Methods block for the disk."""
+    """Implements `patient_matching.Wallets`.
+
+    Without a `folder`, new patients are rejected. Methods block on disk I/O.
+    """
 
     def __init__(self, folder: Path | None, journal: IntakeJournal) -> None:
         self._folder = folder
@@ -29,7 +30,7 @@ class Accounts:
         self._lock = threading.Lock()
 
     def known(self, key: PatientKey) -> bytes | None:
-        """See `Wallets`. An account whose wallet is elsewhere counts: records are delivered to it."""
+        """Return the account for a patient key, including one whose wallet is held elsewhere, or None."""
         if self._folder is not None and (path := wallet_path(self._folder, key)).exists():
             identity, _, rest = path.name.partition("-")
             if rest and len(identity) == ID_CHARS:
@@ -38,14 +39,17 @@ class Accounts:
         return next((one.identity for one in self._journal.known_by(key) if one.person == key), None)
 
     def admit(self, key: PatientKey) -> bytes:
-        """Make a wallet for a patient who is new here. Returns the account, which the ledger learns of with the first
-        records. Raises Refused `receiving.unknown_patient`, `wallet.*`."""
+        """Create a new patient's wallet and return its account id. Enrolment follows with the first records.
+
+        Raises:
+            Refused: `receiving.unknown_patient` or `wallet.*`.
+        """
         if self._folder is None:
             raise Refused("receiving.unknown_patient")
         return self._opened(self._folder).patient(key).identity
 
     def of(self, identity: bytes) -> FolderAccounts | AccountElsewhere:
-        """Where the wallet of an account is. Raises Refused `wallet.*`."""
+        """Return the wallet source for an account, local or external. Raises Refused `wallet.*`."""
         path = None if self._folder is None else next(self._folder.glob(f"{identity.hex()}-*.wallet"), None)
         if self._folder is None or path is None:
             return AccountElsewhere(identity)

@@ -1,9 +1,8 @@
-"""The one road by which records come in by themselves.
+"""The interface of the ingestion pipeline, which all automatic sources use.
 
-Whoever brings something hands over a *delivery*, and tells its sender *accepted* once `Road.take` returns: it is on the
-disk by then, sealed to the institution. What is in it is checked before, by the rules of `consilium records import`; it
-is sealed, stored and anchored afterwards, for each patient in the order in which it came. The same delivery again is
-taken once, so that a sender who heard no answer sends it again without harm.
+A source submits a *delivery* (a batch of changes) and may acknowledge it once `Road.take` returns. By then it has
+been validated as in `consilium records import`, and stored encrypted on disk. It is recorded on the ledger later,
+in order for each patient. Submission is idempotent, so senders can retry safely.
 """
 
 from __future__ import annotations
@@ -20,12 +19,15 @@ KEY_BYTES: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What became of a resource: `reference` names it as its own system does (`Observation/123`, or its whole address),
-    `resource` is FHIR R4 as JSON, or None where it is there no more. `is_error` says that it never was true, such as a
-    wrong patient's.
+    """A new version or the deletion of one resource.
 
-    `record` is the id (16 bytes) that the record gets on the ledger; None draws one. `condition` is what a request
-    asks for beside recording it."""
+    Attributes:
+        reference: The source's name for the resource: `Observation/123` or an absolute URL.
+        resource: FHIR R4 JSON, or None for a deletion.
+        is_error: Whether the resource was entered in error, for example for the wrong patient.
+        record: The ledger id (16 bytes) to use, or None for a random one.
+        condition: The request's condition, if any.
+    """
 
     reference: str
     resource: bytes | None
@@ -36,16 +38,16 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """What came in one piece and is taken whole or not at all.
+    """A batch of changes that is accepted atomically.
 
-    `key` (32 bytes) is never that of another delivery; what comes again under it is taken once. `source` names who
-    brought it, for the log; where it is the address of a FHIR server (`https://…`), references are names there: two
-    servers may both have an `Observation/7`. `recorder` is a session of the practitioner who recorded it, None where
-    the institution does by itself.
+    A resource's patient must be in this batch, in an earlier one from the same source, or referenced by ledger id
+    (`Patient/5b0c…`). Shared resources such as a Practitioner are stored only with records that reference them.
 
-    A resource is about a patient whose Patient is in the same delivery, or was in one of the same source before, or who
-    is named by the ledger's id (`Patient/5b0c…`). What is about nobody, such as a Practitioner, comes with what refers
-    to it: by itself it is not kept."""
+    Attributes:
+        key: The idempotency key (32 bytes).
+        source: The sender's name. If it is a FHIR base URL, references are resolved against it.
+        recorder: The recording practitioner's session, or None if the institution records.
+    """
 
     key: bytes
     source: str
@@ -54,7 +56,7 @@ class Delivery:
 
 
 class Standing(StrEnum):
-    """How far a delivery is."""
+    """The status of a batch."""
 
     PENDING = "pending"
     ANCHORED = "anchored"
@@ -63,9 +65,11 @@ class Standing(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """A delivery that is durable. `records` are the ids on the ledger, one for each change, None where a change is none
-    (it is about nobody, or what is gone never came). `height` is the block that anchored it; `code` says why the ledger
-    refused it."""
+    """An accepted batch and its status.
+
+    `records` has each change's ledger id, or None if the change was ignored. `height` is the anchoring block, and
+    `code` is the ledger's error code if it rejected the batch.
+    """
 
     key: bytes
     records: tuple[bytes | None, ...]
@@ -76,9 +80,11 @@ class Taken:
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """A record that was taken, into the chart of `patient`. `record` is what it is on the ledger:
-    another id than the one asked for where it was known before. `resource` is there until the ledger has it, with the
-    practitioner who recorded it (`recorder`, empty for the institution)."""
+    """An accepted record in the chart of `patient`.
+
+    `record` is its ledger id, which differs from the requested one for a duplicate. `resource` and `recorder`
+    (empty for the institution) are set only while it is pending.
+    """
 
     patient: bytes
     record: bytes
@@ -88,21 +94,24 @@ class Kept:
 
 
 class Road(Protocol):
-    """See the module."""
+    """The ingestion pipeline's interface."""
 
     async def take(self, delivery: Delivery) -> Taken:
-        """Check it, and keep it. Raises Refused, with the place of the fault: then nothing of it is kept.
-        `receiving.full` says that there is no room: the sender keeps it, and tries again later."""
+        """Validate a batch and store it durably.
+
+        Raises:
+            Refused: If any change is invalid; nothing is then stored. Retry later after `receiving.full`.
+        """
         ...
 
     async def standing(self, key: bytes) -> Taken | None:
-        """What became of a delivery; None where it never came, or was forgotten after its time."""
+        """Return a batch's status, or None if it is unknown or has been pruned."""
         ...
 
     async def settled(self, key: bytes) -> Taken | None:
-        """As `standing`, once the ledger has decided: that may never be, so the caller bounds the wait."""
+        """Wait until a batch is recorded or rejected, and return its status. The caller must set a timeout."""
         ...
 
     async def find(self, record: bytes) -> Kept | None:
-        """What was taken under this id; None where nothing was."""
+        """Return the accepted record with this id, or None."""
         ...

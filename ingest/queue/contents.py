@@ -1,6 +1,6 @@
-"""What waits in the inbox, as it is written down: sealed under a secret of the institution's wallet.
+"""The ingestion queue's stored formats, encrypted with a secret from the institution's wallet.
 
-Names are kept as marks: who finds the file learns neither whose records wait, nor what a hospital calls them.
+Source references are stored as keyed hashes, so the file does not reveal them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _MARK: Final = Tag("consilium/receiving-name/1")
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True):
-    """A change to one patient's chart. `record` is the new record's id, or that of what is gone (`raw` is None)."""
+    """A change to one patient's chart. `record` is the new record's id, or the deleted one's if `raw` is None."""
 
     record: bytes
     kind: str
@@ -33,7 +33,7 @@ class Item(msgspec.Struct, frozen=True, array_like=True):
     is_error: bool = False
 
     def meaning(self, stands: Callable[[bytes], bytes]) -> Item:
-        """With what the record that it is about stands as by now."""
+        """Return the item with its target record id mapped through `stands`, which resolves duplicates."""
         if self.raw is None:
             return msgspec.structs.replace(self, record=stands(self.record))
         if self.condition is None or not self.condition.record:
@@ -43,8 +43,10 @@ class Item(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Share(msgspec.Struct, frozen=True, array_like=True):
-    """What a delivery has of one patient. `patient` is their Patient resource as it came, `recorder` the practitioner
-    (16 bytes) who recorded it, empty where it was the institution."""
+    """One patient's part of a batch, with their Patient resource.
+
+    `recorder` is a practitioner id (16 bytes) or empty.
+    """
 
     source: str
     patient: bytes
@@ -54,14 +56,14 @@ class Share(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Person(msgspec.Struct, frozen=True, array_like=True):
-    """Whom a source's name means: the Patient resource as it came last."""
+    """The latest Patient resource received for a patient."""
 
     raw: bytes
     full_url: str | None
 
 
 class Sealing:
-    """Seals for one institution, whose wallet has the secret. Keys that sign may change; this one stays."""
+    """Encrypts and hashes queue data with a key derived from the wallet's root, which survives signing key rotation."""
 
     def __init__(self, institution: Wallet) -> None:
         self._key = _SECRET.digest(institution.root)
@@ -70,21 +72,21 @@ class Sealing:
         self._out = msgspec.msgpack.Encoder()
 
     def mark(self, what: str, said: str) -> bytes:
-        """By which a name is known again."""
+        """Return the keyed hash of a value in the namespace `what`."""
         return _MARK.digest(self._key, f"{what}\0{said}".encode("utf-8", "surrogatepass"))[:MARK_BYTES]
 
     def number(self, key: str) -> bytes:
-        """By which a record number is known again; `key` is the person's (`ingest.validation.patient_identifiers`)."""
+        """Return the keyed hash of a patient key (`ingest.validation.patient_identifiers`)."""
         return self.mark("number", key)
 
     def seal(self, value: Share | Person) -> bytes:
-        """The value, for who has the wallet."""
+        """Encode and encrypt a value."""
         return boxes.lock(self._key, self._out.encode(value))
 
     def share(self, sealed: bytes) -> Share:
-        """Raises Refused `sealing.damaged`."""
+        """Decrypt a patient's part of a batch. Raises Refused `sealing.damaged`."""
         return self._shares.decode(boxes.unlock(self._key, sealed))
 
     def person(self, sealed: bytes) -> Person:
-        """Raises Refused `sealing.damaged`."""
+        """Decrypt a stored Patient resource. Raises Refused `sealing.damaged`."""
         return self._people.decode(boxes.unlock(self._key, sealed))

@@ -1,4 +1,4 @@
-"""The inbox's file: SQLite, synced with each commit, and read while somebody writes. Several processes may open it."""
+"""The ingestion queue's SQLite file, in WAL mode with fsync on each commit. Several processes may open it."""
 
 from __future__ import annotations
 
@@ -44,8 +44,10 @@ CREATE INDEX IF NOT EXISTS delivery_at ON delivery (at_ms);
 
 
 class InboxFile:
-    """See the module. Methods block for the disk, and may be called from any thread. They raise Refused
-    `receiving.full`, `receiving.unusable`."""
+    """The queue's connections.
+
+    Methods are thread-safe, block, and raise Refused `receiving.full`, `receiving.unusable`.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -55,25 +57,25 @@ class InboxFile:
             self._table = _connected(path)
             self._table.executescript(_TABLES)
             self._read_table = _connected(path)
-            """Who reads does not wait for the disk."""
+            """A separate connection, so that readers do not wait for a writer's fsync."""
 
     def close(self) -> None:
-        """Give the file back."""
+        """Close both connections."""
         with self._lock, self._reading:
             self._table.close()
             self._read_table.close()
 
     @contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:
-        """The tables, to be read."""
+        """Yield the read connection."""
         with self._reading, self._told():
             yield self._read_table
 
     @contextmanager
     def writing(self) -> Iterator[sqlite3.Connection]:
-        """The tables, for one step: all of it is on the disk when the block ends, or nothing."""
+        """Yield the write connection inside a transaction, which is durable when the block ends."""
         with self._lock, self._told():
-            self._table.execute("BEGIN IMMEDIATE")  # another process may take deliveries in too
+            self._table.execute("BEGIN IMMEDIATE")  # Another process may also be writing.
             try:
                 yield self._table
             except BaseException:
@@ -82,11 +84,11 @@ class InboxFile:
             self._table.execute("COMMIT")
 
     def scrub(self) -> None:
-        """See that what was deleted has left the disk: the log beside the file keeps it for a while."""
+        """Truncate the write-ahead log, which may still hold deleted data."""
         with self._lock, self._told():
             is_busy, _, _ = self._table.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
         if is_busy:
-            raise Refused("receiving.unusable", f"{self._path}: others read it all the time")
+            raise Refused("receiving.unusable", f"{self._path}: other readers are blocking the checkpoint")
 
     @contextmanager
     def _told(self) -> Iterator[None]:

@@ -1,8 +1,7 @@
-"""What the inbox has of a patient, destroyed: what they are and what waits, once the ledger erased them; and whose the
-account was, once the institution need not know it any more.
+"""Erase a patient's data from the ingestion queue: content after a ledger erasure, and later the identity mapping.
 
-Who was erased does not come in by themselves again. As long as the account is known, it says so; after that, marks of
-their record numbers do, which lead to no account.
+An erased patient is never imported again automatically. Their account blocks this while it is known. After that,
+hashes of their record numbers do, which are not linked to any account.
 """
 
 from __future__ import annotations
@@ -20,8 +19,11 @@ ERASED: Final = "erasure.erased"
 
 
 def clear_erased(folder: Path, is_erased: Callable[[bytes], bool]) -> None:
-    """Destroy what the inbox in a node's folder has of the content of erased patients' records. Blocks for the disk.
-    Raises Refused `receiving.unusable`, `receiving.full`."""
+    """Delete erased patients' queued records and Patient resources. Blocks on disk I/O.
+
+    Raises:
+        Refused: `receiving.unusable` or `receiving.full`.
+    """
     with _opened(folder) as file:
         if file is None:
             return
@@ -35,7 +37,7 @@ def clear_erased(folder: Path, is_erased: Callable[[bytes], bool]) -> None:
 
 
 def names_of(folder: Path, identity: bytes) -> frozenset[bytes]:
-    """The marks of what sources call a patient and their records. Raises as `clear_erased`."""
+    """Return the hashed source references of a patient and their records. Raises as `clear_erased`."""
     with _opened(folder) as file:
         if file is None:
             return frozenset()
@@ -45,13 +47,13 @@ def names_of(folder: Path, identity: bytes) -> frozenset[bytes]:
 
 
 def keep_out(folder: Path, numbers: Iterable[bytes]) -> None:
-    """Let nobody in by themselves who has one of these record numbers, by their marks. Raises as `clear_erased`."""
+    """Block automatic imports for these hashed record numbers. Raises as `clear_erased`."""
     with closing(InboxFile(folder / INBOX_FILE)) as file, file.writing() as table:
         table.executemany("INSERT OR IGNORE INTO unlinked VALUES (?)", [(one,) for one in numbers])
 
 
 def forget(folder: Path, identity: bytes) -> None:
-    """Destroy all that says whose an account is, and what their records are called. Raises as `clear_erased`."""
+    """Delete everything that links an account to a person or to source references. Raises as `clear_erased`."""
     with _opened(folder) as file:
         if file is None:
             return
@@ -62,7 +64,7 @@ def forget(folder: Path, identity: bytes) -> None:
             without = [(less, number) for number, said in promised if (less := _without(said, own)) != said]
         with file.writing() as table:
             _drop_waiting(table, identity)
-            # who sends one of these again is told anew; where others' records wait in it, it stays for them
+            # A resent batch is processed again. A batch with other patients' pending records is kept.
             table.executemany(
                 "DELETE FROM delivery WHERE number = ? AND waiting = 0", [row[1:] for row in without]
             )
@@ -75,7 +77,7 @@ def forget(folder: Path, identity: bytes) -> None:
 
 @contextmanager
 def _opened(folder: Path) -> Iterator[InboxFile | None]:
-    """The inbox's file; None where nothing ever came in by itself."""
+    """Yield the queue's database, or None if it was never created."""
     path = folder / INBOX_FILE
     if not path.exists():
         yield None
@@ -85,7 +87,7 @@ def _opened(folder: Path) -> Iterator[InboxFile | None]:
 
 
 def _drop_waiting(table: sqlite3.Connection, identity: bytes) -> None:
-    """Nobody records it any more, and who asks for its delivery learns why."""
+    """Delete a patient's pending records, and mark their batches as rejected with `erasure.erased`."""
     theirs = "FROM share WHERE person = ?1"
     table.execute(
         f"UPDATE room SET bytes = bytes - (SELECT coalesce(sum(length(sealed)), 0) {theirs})", (identity,)
@@ -100,5 +102,5 @@ def _drop_waiting(table: sqlite3.Connection, identity: bytes) -> None:
 
 
 def _without(records: bytes, own: Set[bytes]) -> bytes:
-    """The ids that were promised for a delivery, without these."""
+    """Zero these ids in a batch's list of record ids."""
     return b"".join(bytes(RECORD_BYTES) if one in own else one for one in ids_in(records))

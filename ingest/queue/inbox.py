@@ -1,8 +1,8 @@
-"""What was accepted and is not on the ledger yet, in one SQLite file; and what it was called, for what comes later.
+"""The ingestion queue's storage: pending batches, and the mapping from source references to records.
 
-Each commit is synced: a sender who was told *accepted* need not keep anything. A patient's shares of deliveries leave
-in the order in which they came, several together. Which ones go together is written down before they leave: after a
-crash the same go again, and are known as those that may have arrived. So are the ids that their records get.
+Every commit is synced, so a sender may discard what was acknowledged. A patient's batches are recorded in arrival
+order, in groups. Each group and its record ids are stored before sending, so a crash retries exactly the same
+group.
 """
 
 from __future__ import annotations
@@ -17,22 +17,21 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 KEPT_MS: Final = 90 * 24 * 60 * 60 * 1000
-"""So long it is known what became of a delivery."""
+"""How long a finished batch's status is kept."""
 BATCH_SHARES_MAX: Final = 100
 RECORD_BYTES: Final = 16
 _NONE: Final = bytes(RECORD_BYTES)
 
 
 class Known(NamedTuple):
-    """A person here: the account, and the sealed Patient; empty once the ledger erased them."""
+    """A known patient: their account and encrypted Patient resource, which is empty after erasure."""
 
     identity: bytes
     sealed: bytes
 
 
 class Named(NamedTuple):
-    """What a name of a source means: somebody's record, by the id that was promised for it. Not every record has a
-    name."""
+    """Maps a hashed source reference (None if there is none) to a patient and an assigned record id."""
 
     mark: bytes | None
     person: bytes
@@ -40,8 +39,7 @@ class Named(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A delivery to be kept: its key, the ids promised for it, the sealed shares by person, who they are, and what
-    things are called from now on."""
+    """A batch to store: its key, assigned record ids, encrypted per-patient parts, patients and references."""
 
     key: bytes
     records: Sequence[bytes | None]
@@ -51,7 +49,7 @@ class Row(NamedTuple):
 
 
 class State(NamedTuple):
-    """A delivery that was kept. `waiting` shares are not recorded yet."""
+    """A stored batch's status. `waiting` is the number of its per-patient parts that are not recorded yet."""
 
     key: bytes
     records: tuple[bytes | None, ...]
@@ -61,29 +59,31 @@ class State(NamedTuple):
 
 
 class Run(NamedTuple):
-    """Changes of a batch that go in one import: under which ids those stand, once it arrives, that were promised under
-    others. `is_done`: all were known, so that nothing had to leave."""
+    """The progress of one import within a group.
+
+    `same` maps assigned ids to actual ledger ids. `is_done` means that all records were duplicates, so none was
+    sent.
+    """
 
     same: Mapping[bytes, bytes]
     is_done: bool
 
 
 class Inbox:
-    """See the module. Methods block for the disk, and may be called from any thread. They raise Refused
-    `receiving.full`, `receiving.unusable`."""
+    """The queue's tables. Methods are thread-safe, block, and raise Refused `receiving.full`, `receiving.unusable`."""
 
     def __init__(self, path: Path, bytes_max: int) -> None:
         self._file = InboxFile(path)
         self._bytes_max = bytes_max
 
     def close(self) -> None:
-        """Give the file back."""
+        """Close the database."""
         self._file.close()
 
-    # --- taking in ----------------------------------------------------------------------------------------------------
+    # --- enqueuing ----------------------------------------------------------------------------------------------------
 
     def keep(self, rows: Iterable[Row]) -> list[State]:
-        """Keep deliveries, each once however often it comes. Durable on return: all of them, or none."""
+        """Store batches in one durable transaction, skipping those whose key is already known."""
         found = []
         with self._file.writing() as table:
             for row in rows:
@@ -125,15 +125,15 @@ class Inbox:
                 (name.record, name.person, number, name.record, before and before[0]),
             )
 
-    # --- what is known ------------------------------------------------------------------------------------------------
+    # --- lookups ------------------------------------------------------------------------------------------------------
 
     def state(self, key: bytes) -> State | None:
-        """What became of a delivery."""
+        """Return a batch's status, or None."""
         with self._file.reading() as table:
             return _state(table, key)
 
     def called(self, marks: Collection[bytes]) -> dict[bytes, tuple[Known, bytes]]:
-        """Whose things these names mean, and the record that each of them is; those that mean something."""
+        """Map each known hashed reference to its patient and current record id."""
         asked = (
             "SELECT identity, sealed, coalesce(stands, name.record) FROM name JOIN person ON name.person = identity "
             "LEFT JOIN record USING (record) WHERE mark = ?"
@@ -143,8 +143,7 @@ class Inbox:
         return {mark: (Known(*row[:2]), row[2]) for mark, row in rows.items() if row is not None}
 
     def is_erased(self, identity: bytes, numbers: Iterable[bytes]) -> bool:
-        """Whether an account was erased, or one of these record numbers (marks) was that of somebody erased whose
-        account nobody knows any more."""
+        """Return whether an account was erased or, without an account, whether a hashed record number is blocked."""
         with self._file.reading() as table:
             asked = "SELECT 1 FROM person WHERE identity = ? AND length(sealed) = 0"
             if table.execute(asked, (identity,)).fetchone() is not None:
@@ -153,21 +152,23 @@ class Inbox:
             return not identity and any(table.execute(asked, (one,)).fetchone() for one in numbers)
 
     def knows(self, identity: bytes) -> bool:
-        """Whether records of this account came by here."""
+        """Return whether the queue has seen this account."""
         with self._file.reading() as table:
             return (
                 table.execute("SELECT 1 FROM person WHERE identity = ?", (identity,)).fetchone() is not None
             )
 
     def stands(self, record: bytes) -> bytes:
-        """The id under which the ledger knows what was promised under this one."""
+        """Return the actual ledger id for an assigned record id."""
         with self._file.reading() as table:
             found = table.execute("SELECT stands FROM record WHERE record = ?", (record,)).fetchone()
         return record if found is None else bytes(found[0])
 
     def record(self, record: bytes) -> tuple[bytes, bytes, State | None, list[bytes]] | None:
-        """What was promised under an id: whose it is, what it is on the ledger, its delivery, and the sealed shares of
-        that which wait."""
+        """Look up an assigned record id.
+
+        Return its patient, ledger id, batch status and pending encrypted parts, or None.
+        """
         asked = "SELECT person, stands, delivery FROM record WHERE record = ?"
         with self._file.reading() as table:
             found = table.execute(asked, (record,)).fetchone()
@@ -184,7 +185,7 @@ class Inbox:
     # --- recording ----------------------------------------------------------------------------------------------------
 
     def waiting(self, busy: Collection[bytes], most: int) -> list[bytes]:
-        """People whose records wait, those first that wait longest; not the `busy` ones."""
+        """Return the patients with pending records who are due and not `busy`, longest waiting first."""
         now_ms = wall_ms()
         asked = "SELECT person FROM queue WHERE after_ms <= ? ORDER BY after_ms, rowid LIMIT ?"
         with self._file.reading() as table:
@@ -192,20 +193,23 @@ class Inbox:
         return [person for (person,) in rows if person not in busy][:most]
 
     def shares(self, person: bytes) -> list[tuple[int, bytes | None, bytes]]:
-        """The next shares of a person: number, the batch that it went with, and contents."""
+        """Return a patient's next pending parts, each as its number, group id and encrypted contents."""
         asked = "SELECT number, batch, sealed FROM share WHERE person = ? ORDER BY number LIMIT ?"
         with self._file.reading() as table:
             return table.execute(asked, (person, BATCH_SHARES_MAX)).fetchall()
 
     def leave(self, batch: bytes, numbers: Sequence[int]) -> None:
-        """These shares are about to go to the ledger together. Durable on return."""
+        """Durably assign parts to a group before they are sent to the ledger."""
         with self._file.writing() as table:
             table.executemany(
                 "UPDATE share SET batch = ? WHERE number = ?", [(batch, one) for one in numbers]
             )
 
     def note_run(self, person: bytes, digest: bytes, run: Run) -> None:
-        """Durable on return, and kept until the batch has `arrived`; not at all for who was erased meanwhile."""
+        """Durably store an import's progress until `arrived` is called.
+
+        Does nothing if the patient was erased meanwhile.
+        """
         same = b"".join(promised + stands for promised, stands in run.same.items())
         with self._file.writing() as table:
             table.execute(
@@ -214,7 +218,7 @@ class Inbox:
             )
 
     def noted_run(self, digest: bytes) -> Run:
-        """What was noted last of a run."""
+        """Return the stored progress of an import."""
         with self._file.reading() as table:
             found = table.execute("SELECT same, is_done FROM run WHERE digest = ?", (digest,)).fetchone()
         same, is_done = found or (b"", False)
@@ -230,15 +234,17 @@ class Inbox:
         code: str,
         same: Mapping[bytes, bytes],
     ) -> None:
-        """The ledger has these shares, or refused them with a code. `same` are the ids under which it knew some of
-        them before. Durable on return."""
+        """Durably remove parts that the ledger recorded, or rejected with `code`.
+
+        `same` maps assigned ids to ledger ids.
+        """
         with self._file.writing() as table:
             for number in numbers:
                 found = table.execute(
                     "SELECT delivery, length(sealed) FROM share WHERE number = ?", (number,)
                 ).fetchone()
                 if found is None:
-                    continue  # the patient was erased meanwhile
+                    continue  # The patient was erased meanwhile.
                 delivery, size = found
                 table.execute("DELETE FROM share WHERE number = ?", (number,))
                 table.execute("UPDATE room SET bytes = bytes - ?", (size,))
@@ -247,7 +253,7 @@ class Inbox:
                     "code = CASE code WHEN '' THEN ? ELSE code END WHERE number = ?",
                     (height, code, delivery),
                 )
-                if code:  # what it was to replace is what stands under its name
+                if code:  # After a rejection, the reference points to the previous version again.
                     table.execute(
                         "UPDATE record SET stands = coalesce((SELECT earlier.stands FROM record AS earlier "
                         "WHERE earlier.record = record.before), before) "
@@ -262,28 +268,28 @@ class Inbox:
                 table.execute("DELETE FROM queue WHERE person = ?", (person,))
 
     def put_off(self, person: bytes, until_ms: int) -> None:
-        """Nothing of this person is tried before then."""
+        """Postpone a patient's pending records until `until_ms`."""
         with self._file.writing() as table:
             table.execute("UPDATE queue SET after_ms = ? WHERE person = ?", (until_ms, person))
 
     def order(self, erasure: bytes, due_ms: int) -> None:
-        """An erasure is to be carried out then. Durable on return."""
+        """Durably schedule an erasure."""
         with self._file.writing() as table:
             table.execute("INSERT OR REPLACE INTO ordered VALUES (?, ?)", (erasure, due_ms))
 
     def due(self, now_ms: int) -> list[bytes]:
-        """Erasures whose time has come."""
+        """Return the scheduled erasures that are due."""
         with self._file.reading() as table:
             rows = table.execute("SELECT erasure FROM ordered WHERE due_ms <= ? LIMIT 100", (now_ms,))
             return [erasure for (erasure,) in rows]
 
     def settled(self, erasure: bytes) -> None:
-        """Nothing is left to do about it."""
+        """Remove an erasure from the schedule."""
         with self._file.writing() as table:
             table.execute("DELETE FROM ordered WHERE erasure = ?", (erasure,))
 
     def sweep(self) -> None:
-        """Forget what became of deliveries that are long recorded."""
+        """Delete the status of finished batches older than KEPT_MS."""
         with self._file.writing() as table:
             long_ago_ms = wall_ms() - KEPT_MS
             table.execute("DELETE FROM delivery WHERE waiting = 0 AND at_ms < ?", (long_ago_ms,))
@@ -299,5 +305,5 @@ def _state(table: sqlite3.Connection, key: bytes) -> State | None:
 
 
 def ids_in(joined: bytes) -> list[bytes]:
-    """Ids of records, as a column has them one behind the other."""
+    """Split a column of concatenated record ids."""
     return [joined[start : start + RECORD_BYTES] for start in range(0, len(joined), RECORD_BYTES)]

@@ -1,4 +1,4 @@
-"""Whose a delivery's records are: who came with it or from the same source before, or an account of the ledger."""
+"""Resolve a batch's patients: from the batch, from earlier batches of the same source, or by ledger id."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
 
 PEOPLE_MAX: Final = 1_000
-"""Who was met last, and is not opened anew."""
+"""The size of the cache of decrypted Patient resources."""
 _ACCOUNT: Final = re.compile(r"(?:.*/)?Patient/(?P<id>[0-9a-f]{32})")
 
 
 @dataclass(frozen=True, slots=True)
 class Theirs:
-    """A person whom a delivery is about: the account, and what came of who they are."""
+    """A resolved patient: their account and latest Patient resource."""
 
     identity: bytes
     person: Person
@@ -41,14 +41,14 @@ class Theirs:
 
 @dataclass(frozen=True, slots=True)
 class _Document:
-    """What `Whose` asks of a file."""
+    """A batch's records in the form that `Whose` expects of a file."""
 
     bundle: Bundle
     sha256: bytes
 
 
 def document(person: Person, entries: Sequence[Entry] = (), digest: bytes | None = None) -> _Document:
-    """Records of a person, as the import has them. Without a digest it is that of the Patient."""
+    """Wrap a patient's records as a file for the importer. `digest` defaults to the hash of the Patient resource."""
     digest = digest or hashlib.sha256(person.raw).digest()
     beside = Entry(-1, person.full_url, "Patient", None, (0, 0), person.raw)
     key = patient_key(json.loads(person.raw), person.full_url, digest)
@@ -56,7 +56,7 @@ def document(person: Person, entries: Sequence[Entry] = (), digest: bytes | None
 
 
 class People:
-    """See the module."""
+    """Resolves patient references and matches incoming Patient resources to accounts."""
 
     def __init__(
         self,
@@ -75,17 +75,20 @@ class People:
         self._systems = tuple(systems)
         self._person = lru_cache(PEOPLE_MAX)(sealing.person)
         self._meeting = threading.Lock()
-        """Two who come at the same time under one record number are compared with each other too."""
+        """Serialises matching, so that concurrent patients with one record number are compared with each other."""
         self._sound: set[bytes] = set()
-        """Accounts that this institution can record for."""
+        """The accounts for which this institution is known to be able to record."""
 
     def mark(self, source: str, name: str) -> bytes:
-        """By which a source's name for something is known again."""
+        """Return the keyed hash of a source's reference."""
         return mark_of(self._sealing, source, name)
 
     async def called(self, source: str, named: Iterable[str]) -> dict[str, Theirs]:
-        """Who is known by these names: to the source, or to the ledger. Raises Refused `records.other_custodian`,
-        `records.unknown_compartment`, `erasure.erased`."""
+        """Resolve patient references from the source's earlier batches or from the ledger.
+
+        Raises:
+            Refused: `records.other_custodian`, `records.unknown_compartment` or `erasure.erased`.
+        """
         wanted = set(named)
         people = await asyncio.to_thread(self.at_hand, source, wanted)
         for name in wanted - people.keys():
@@ -95,7 +98,7 @@ class People:
         return people
 
     def at_hand(self, source: str, named: Iterable[str]) -> dict[str, Theirs]:
-        """As `called`, as far as nobody else need be asked. Blocks for the disk."""
+        """Resolve patient references like `called`, using only local data. Blocks on disk I/O."""
         marks = {name: self.mark(source, name) for name in named}
         found = self._inbox.called(marks.values())
         people = {}
@@ -116,7 +119,7 @@ class People:
 
     async def _is_patient(self, identity: bytes) -> bool:
         known = await self._session.state(identities.IDENTITIES, identity)
-        if known is None:  # an account that was made here a moment ago is on its way
+        if known is None:  # A newly created account may not be enrolled yet.
             return await asyncio.to_thread(self._inbox.knows, identity)
         if known.kind != identities.PATIENT:
             return False
@@ -127,8 +130,11 @@ class People:
         return True
 
     async def met(self, person: Person, before: Theirs | None) -> Theirs:
-        """Whose this Patient is, who was known as `before`; who is new here gets an account. Raises Refused as
-        `Whose.owner` and `Accounts.admit`, and `erasure.erased`."""
+        """Match a Patient resource to an account, creating one if needed. `before` is its earlier match, if any.
+
+        Raises:
+            Refused: `erasure.erased`, or as `Whose.owner` and `Accounts.admit`.
+        """
         if before is not None and before.person == person:
             return before
         return Theirs(await asyncio.to_thread(self._met, person, before), person)
@@ -151,34 +157,34 @@ class People:
 
 
 def mark_of(sealing: Sealing, source: str, name: str) -> bytes:
-    """As `People.mark`."""
+    """Return the keyed hash of a source's reference."""
     return sealing.mark("name", address(source, name) or f"{source} {name}")
 
 
 def keys_of(known: KnownPerson) -> list[PatientKey]:
-    """Of a person's record numbers."""
+    """Return all of a patient's keys."""
     return [known.person, *(number.key for number in known.numbers)]
 
 
 def _nameless(identity: bytes) -> Theirs:
-    """An account of which only the id is known here."""
+    """Return a patient with a minimal Patient resource that has only the account id."""
     said = json.dumps({"resourceType": "Patient", "id": identity.hex()}).encode()
     return Theirs(identity, Person(said, None))
 
 
 class _Named:
-    """Implements `whose.Wallets` for an account that somebody named."""
+    """A `Wallets` lookup that returns one fixed account."""
 
     def __init__(self, identity: bytes) -> None:
         self._identity = identity
 
     def known(self, key: object) -> bytes:
-        """The account."""
+        """Return the fixed account."""
         return self._identity
 
 
 def address(source: str, name: str) -> str | None:
-    """A reference as an address that means one thing everywhere; None where it has none."""
+    """Return a reference as an absolute URL or URN, or None if the source has no base URL."""
     if "://" in name or reference_names.is_urn(name):
         return name
     return f"{source.rstrip('/')}/{name}" if source.startswith(("http://", "https://")) else None

@@ -1,7 +1,7 @@
-"""Implements `ingest.queue.api.Road`: takes deliveries in, and records what waits.
+"""The ingestion pipeline: accepts batches and records them on the ledger in the background.
 
-Deliveries that come at the same time are written to disk together, so that one sync is enough for all. While records of
-a patient are on their way, what comes for the same patient gathers: many small deliveries become few transactions.
+Concurrent batches share one disk commit. While a patient's records are in flight, further ones accumulate, so many
+small batches need few transactions.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from consilium.runtime.threads import own_threads
 from consilium.runtime.transient_errors import is_away
 
 AT_ONCE_MAX: Final = 8
-"""Patients whose records are on their way at a time."""
+"""The number of patients whose records are submitted concurrently."""
 TOGETHER_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Of one patient's shares that go together."""
+"""The maximum size of one patient's group of batches."""
 LOOK_EVERY_S: Final = 0.5
-"""Another process may have taken something in."""
+"""The polling interval for batches that another process has queued."""
 TRY_AGAIN_MS: Final = 2_000
 SWEEP_EVERY_S: Final = 600.0
 BATCH_BYTES: Final = 16
@@ -53,36 +53,36 @@ _LATER: Final = frozenset(
         "receiving.unusable",
     }
 )
-"""Refusals that say nothing of the records: they are tried again."""
+"""Transient errors, which are retried."""
 _LOGGED_OUT: Final = frozenset({"identity.key_not_authorised", "identity.session_over", "identity.suspended"})
-"""Who recorded has left meanwhile."""
+"""Errors that mean that the recording practitioner's session has ended."""
 _log: Final = structlog.get_logger("gateway")
 
 
 class Recorders:
-    """Sessions of the practitioners who recorded last: what they brought is signed by them while they are logged in."""
+    """An LRU cache of practitioners' sessions, used to sign their records while they are logged in."""
 
     def __init__(self) -> None:
         self._known: OrderedDict[bytes, Session] = OrderedDict()
 
     def note(self, session: Session) -> None:
-        """They bring something."""
+        """Remember a practitioner's session."""
         self._known[session.identity] = session
         self._known.move_to_end(session.identity)
         while len(self._known) > RECORDERS_MAX:
             self._known.popitem(last=False)
 
     def find(self, identity: bytes) -> Session | None:
-        """A session that speaks for them, or None: then the institution signs by itself."""
+        """Return a practitioner's session, or None if the institution must sign instead."""
         return self._known.get(identity)
 
     def forget(self, identity: bytes) -> bool:
-        """Their session speaks for them no more. Returns whether it was thought to."""
+        """Drop an ended session, and return whether it was cached."""
         return self._known.pop(identity, None) is not None
 
 
 class Receiving:
-    """See the module. `run` records, in one process of the institution at a time: whichever has `lock`."""
+    """Implements `Road`. Any process can accept batches, but only the one that holds `lock` records them."""
 
     def __init__(
         self,
@@ -105,20 +105,20 @@ class Receiving:
         self._writing: asyncio.Task[None] | None = None
         self._news = asyncio.Event()
         self._decided = asyncio.Event()
-        """Set, and replaced, whenever the ledger has decided on something."""
+        """Set and replaced whenever a batch is recorded or rejected."""
         self._swept_s = -SWEEP_EVERY_S
         self._throttle = LogThrottle()
         self._busy: set[bytes] = set()
-        """Patients whose records are on their way."""
+        """The patients whose records are in flight."""
         self._records = False
         """Whether this process has the lock."""
         self._hindered: tuple[float, str] | None = None
-        """When recording was last put off, by the monotonic clock, and with what."""
+        """The monotonic time and error of the last delay."""
 
-    # --- taking in ----------------------------------------------------------------------------------------------------
+    # --- enqueuing ----------------------------------------------------------------------------------------------------
 
     async def take(self, delivery: Delivery) -> Taken:
-        """See `Road`."""
+        """Validate a batch and store it durably. See `Road.take`."""
         if delivery.recorder is not None:
             self._recorders.note(delivery.recorder)
         row = await asyncio.to_thread(self._sorting.sort_at_hand, delivery)
@@ -133,7 +133,7 @@ class Receiving:
         return _taken(await kept)
 
     async def _write(self) -> None:
-        """Write down what arrives, as long as something does."""
+        """Commit arriving batches in groups until none is left."""
         try:
             while self._arriving:
                 arriving, self._arriving = self._arriving, []
@@ -152,12 +152,12 @@ class Receiving:
             self._writing = None
 
     async def standing(self, key: bytes) -> Taken | None:
-        """See `Road`."""
+        """Return a batch's status, or None if it is unknown."""
         state = await asyncio.to_thread(self._inbox.state, key)
         return None if state is None else _taken(state)
 
     async def settled(self, key: bytes) -> Taken | None:
-        """See `Road`. Another process may be the one that records: so it is looked for, too."""
+        """Wait until a batch is recorded or rejected. This also polls, because another process may record it."""
         while True:
             news = self._decided
             found = await self.standing(key)
@@ -166,15 +166,15 @@ class Receiving:
             await _heard(news)
 
     def hindrance(self, within_s: float) -> str:
-        """Why deliveries have waited in the last seconds, in words, as far as this process knows."""
+        """Describe what has delayed batches in the last `within_s` seconds, as far as this process knows."""
         if not self._records:
-            return "another process beside this node records, such as the FHIR endpoint: its log says why"
+            return "another process, such as the FHIR endpoint, is recording for this node: check its log"
         if self._hindered is not None and monotonic_s() - self._hindered[0] <= within_s:
-            return f"recording was last put off with {self._hindered[1]}"
-        return "nothing was refused: the network is slow, or what came earlier goes first"
+            return f"recording was last postponed because of {self._hindered[1]}"
+        return "no errors occurred: the network is slow, or earlier records are ahead in the queue"
 
     async def find(self, record: bytes) -> Kept | None:
-        """See `Road`."""
+        """Return the accepted record with this id, or None."""
         return await asyncio.to_thread(self._find, record)
 
     def _find(self, record: bytes) -> Kept | None:
@@ -192,7 +192,7 @@ class Receiving:
     # --- recording ----------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Record what waits, for ever. Where another process does, wait until that ends."""
+        """Record pending batches until cancelled, waiting while another process holds the lock."""
         self._lock.mkdir(mode=0o700, parents=True, exist_ok=True)
         while True:
             with contextlib.suppress(Refused), folder_lock(self._lock):
@@ -205,7 +205,7 @@ class Receiving:
             await asyncio.sleep(LOOK_EVERY_S)
 
     async def _record(self, group: asyncio.TaskGroup) -> None:
-        """A disk that is full stops nobody who reads: what waits is tried again."""
+        """Run the recording loop. Errors such as a full disk are logged and retried, so that reads keep working."""
         has_caught_up = False
         while True:
             self._news.clear()
@@ -226,7 +226,7 @@ class Receiving:
             await self._withdrawing.carry_out()
 
     async def _begin(self, group: asyncio.TaskGroup) -> None:
-        """Record what waits, as far as there is room."""
+        """Start tasks for patients with pending records, up to AT_ONCE_MAX."""
         room = AT_ONCE_MAX - len(self._busy)
         if room > 0:
             for person in await asyncio.to_thread(self._inbox.waiting, set(self._busy), room):
@@ -234,7 +234,7 @@ class Receiving:
                 group.create_task(self._of(person), name="receiving.record")
 
     async def _of(self, person: bytes) -> None:
-        """Record a person's next shares."""
+        """Record a patient's next group of batches, postponing it after a transient error."""
         try:
             await self._next(person)
         except Refused as refusal:
@@ -242,14 +242,14 @@ class Receiving:
             until_ms = wall_ms() + TRY_AGAIN_MS
             with contextlib.suppress(Refused):
                 await asyncio.to_thread(self._inbox.put_off, person, until_ms)
-            # a place that is held meanwhile keeps a network that is away from being asked by thousands at once
+            # Holding the slot limits the request rate while the network is down.
             await asyncio.sleep(TRY_AGAIN_MS / 1000)
         finally:
             self._busy.discard(person)
             self._news.set()
 
     def _say(self, event: str, refusal: Refused) -> None:
-        """Whatever hinders one patient's records hinders thousands, and again every moment."""
+        """Log a delay, with throttling because one cause usually affects thousands of patients."""
         self._hindered = monotonic_s(), f"{refusal.code}: {refusal.detail}"
         if (unsaid := self._throttle.due((event, refusal.code))) is not None:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=unsaid)
@@ -274,11 +274,11 @@ class Receiving:
             if refusal.code in _LOGGED_OUT:
                 left = [self._recorders.forget(one.recorder) for one in shares]
                 if any(left):
-                    return  # next time the institution signs
+                    return  # The retry will be signed by the institution.
             await self._apart(person, numbers, shares, arrived, refusal)
 
     def _as_they_stand(self, sealed: Sequence[bytes]) -> list[Share]:
-        """Shares, with the records that are meant by the ids that the ledger knows them under."""
+        """Decrypt batch parts, and map their target record ids to ledger ids."""
         return [
             msgspec.structs.replace(share, items=[item.meaning(self._inbox.stands) for item in share.items])
             for share in map(self._sealing.share, sealed)
@@ -292,13 +292,15 @@ class Receiving:
         arrived: Arrived,
         refusal: Refused,
     ) -> None:
-        """One share was refused: those that have not arrived go all the same, each by itself."""
+        """Handle a rejection: fail a single part, or split the group so that the remaining parts are retried
+        separately.
+        """
         if len(shares) == 1:
             _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=shares[0].source)
             await self._settle(person, numbers, Arrived(same=arrived.same), refusal.code)
             return
         whole = sum(1 for items in accumulate(len(one.items) for one in shares) if items <= arrived.items)
-        # The last one first: what a crash leaves of the batch keeps the numbers by which its runs are known.
+        # Split from the end, so that after a crash the remaining group keeps its import numbers.
         for number in reversed(numbers[whole:]):
             await asyncio.to_thread(self._inbox.leave, secrets.token_bytes(BATCH_BYTES), [number])
         if whole:
@@ -318,14 +320,14 @@ class Receiving:
 
 
 async def _heard(news: asyncio.Event) -> None:
-    """Wait for news, or until it is time to look without."""
+    """Wait for an event or the polling interval, whichever comes first."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(LOOK_EVERY_S):
             await news.wait()
 
 
 def _together(rows: Sequence[tuple[int, bytes | None, bytes]]) -> Iterator[tuple[int, bytes | None, bytes]]:
-    """The shares that go to the ledger next: those that went together before, or as many as there is room for."""
+    """Yield the next group: the one that was already started, or else as many parts as fit."""
     size = 0
     for place, row in enumerate(rows):
         size += len(row[2])
@@ -342,7 +344,7 @@ def _taken(state: State) -> Taken:
 
 @asynccontextmanager
 async def recording_beside(receiving: Receiving) -> AsyncIterator[asyncio.Task[None]]:
-    """Record what waits while the block runs, in threads that nobody else waits for."""
+    """Run the recording loop for the duration of the context, with its own thread pool."""
     with own_threads("recording"):
         task = asyncio.create_task(receiving.run(), name="receiving.run")
     try:

@@ -1,7 +1,7 @@
-"""Some of one patient's changes, from the inbox to the ledger: as `consilium records import` records a file.
+"""Record one patient's queued changes on the ledger, using the file importer.
 
-What goes together is one bundle, and one transaction where it has room. Changes that depend on each other go one after
-the other: two versions of a resource, or its coming and its going. A run that was cut off is known by its digest.
+Independent changes form one *run*, which is one bundle and if possible one transaction. Dependent changes, such as
+two versions of a resource, go into consecutive runs. An interrupted run is recognised by its digest.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ from consilium.runtime.clock import monotonic_s
 RUN_ITEMS_MAX: Final = 1_000
 RUN_BYTES_MAX: Final = 32 * 1024 * 1024
 WELCOMED_S: Final = 300.0
-"""So long an account that was in order is not looked at again."""
+"""How long an account's completed set-up is cached."""
 _BEFORE: Final = "records.imported_before"
 
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """Implements `bundles.Checked` for what came by itself."""
+    """A run of queued changes, presented to the importer as a validated file."""
 
     path: Path
     bundle: Bundle
@@ -50,8 +50,7 @@ class Received:
 
 @dataclass(slots=True)
 class Arrived:
-    """How far a batch has come: the last block, how many of its items are done with, and the ids under which the ledger
-    has what was promised under others."""
+    """A group's progress: the last block height, the number of items done, and the ledger ids of assigned ids."""
 
     height: int = 0
     items: int = 0
@@ -59,8 +58,10 @@ class Arrived:
 
 
 class Recording:
-    """See the module. `custodians` gives those who keep shares of sensitive records besides, by institution;
-    `recorder` a session of a practitioner who is logged in, or None."""
+    """Records queued changes.
+
+    `custodians` returns the other custodians, and `recorder` a practitioner's session or None.
+    """
 
     def __init__(
         self,
@@ -88,15 +89,20 @@ class Recording:
         self._since_s = monotonic_s()
 
     async def catch_up(self) -> None:
-        """Wait until certified state has all that the node has committed. What this process records it finds anyhow,
-        but what another one recorded a moment ago would seem never to have come. Raises Refused `rpc.*`."""
+        """Wait until certified state includes all committed blocks, so that another process's records are visible.
+
+        Raises:
+            Refused: `rpc.*`.
+        """
         await wait_until_visible(self._session.rpc)
 
     async def record(
         self, identity: bytes, batch: bytes, shares: Sequence[Share], arrived: Arrived, *, is_again: bool
     ) -> None:
-        """Record a person's shares, in their order. Once it returns, they are on the ledger. Raises Refused as
-        `Intake.take` and `Withdrawing`; `arrived` says how far it came."""
+        """Record a patient's batch parts in order, tracking progress in `arrived`.
+
+        Raises as `Intake.take`, `Withdrawing`.
+        """
         for number, (share, promised) in enumerate(runs(shares)):
             items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
             if items[0].raw is None:
@@ -119,7 +125,7 @@ class Recording:
     ) -> None:
         if is_again and await self._arrived_before(identity, share, items, digest, arrived):
             return
-        # of a run that was cut off, the ledger may have some already, under the first ids
+        # A retry uses new ids, because the ledger may hold some records under the first ones.
         ids = {one.record: new_id() if is_again else one.record for one in items}
         items = [msgspec.structs.replace(one, record=ids[one.record]) for one in items]
 
@@ -135,10 +141,10 @@ class Recording:
             intake = await self._intake(share, identity)
             taken = await intake.take(self._file(share, items, digest), keep_same=keep)
         except Refused:
-            self._welcomed.pop(identity, None)  # their compartments may be others by now
+            self._welcomed.pop(identity, None)  # The patient's compartments may have changed.
             raise
         if not taken.imported.records:
-            # The journal has no word of it, and going again it would undo the runs that follow.
+            # The journal has no entry for this run, and repeating it would undo later runs.
             await asyncio.to_thread(
                 self._inbox.note_run, identity, digest, Run(meant(taken.same), is_done=True)
             )
@@ -148,8 +154,10 @@ class Recording:
     async def _arrived_before(
         self, identity: bytes, share: Share, items: Sequence[Item], digest: bytes, arrived: Arrived
     ) -> bool:
-        """Whether a run that was cut off is on the ledger; what was left to do for it is done then. Raises Refused
-        where nobody can tell yet."""
+        """Return whether an interrupted run reached the ledger, and finish it if so.
+
+        Raises Refused if that is unknown.
+        """
         intake = await self._intake(share, identity)
         run = await asyncio.to_thread(self._inbox.noted_run, digest)
         if not run.is_done and await _is_new(intake, self._file(share, items, digest)):
@@ -194,7 +202,7 @@ async def _is_new(intake: Intake, file: Received) -> bool:
 
 
 def runs(shares: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]]:
-    """What can go together, in the order in which it came."""
+    """Split batch parts into runs of independent changes, preserving order."""
     run: list[Item] = []
     first: Share | None = None
     named: set[str] = set()

@@ -1,6 +1,6 @@
-"""From a delivery to what is kept of it: every resource checked, and each patient's share apart.
+"""Validate a batch and split it by patient.
 
-Nothing is left out, as it may be of a file: one fault refuses the delivery, and names its place.
+Unlike a file import, there is no partial mode: one invalid resource rejects the whole batch.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from consilium.ledger.errors import Refused
 
 AT_HAND_MAX: Final = 100
 CHANGES_MAX: Final = 20_000
-"""Of one delivery."""
+"""The maximum number of changes in a batch."""
 
 
 @dataclass(slots=True)
 class _Shares:
-    """What is found of each patient, and the id of each change."""
+    """Accumulates each patient's items and each change's record id."""
 
     records: list[bytes | None]
     people: dict[bytes, Theirs] = field(default_factory=dict)
@@ -39,13 +39,13 @@ class _Shares:
     names: list[Named] = field(default_factory=list)
 
     def add(self, whose: Theirs, place: int, item: Item) -> None:
-        """One more, of the change at this place."""
+        """Add an item for the change at index `place`."""
         self.people[whose.identity] = whose
         self.items.setdefault(whose.identity, []).append((place, item))
 
 
 class Sorting:
-    """See the module."""
+    """Validates batches and converts them to queue rows."""
 
     def __init__(self, people: People, inbox: Inbox, sealing: Sealing) -> None:
         self._people = people
@@ -53,8 +53,10 @@ class Sorting:
         self._sealing = sealing
 
     def sort_at_hand(self, delivery: Delivery) -> Row | None:
-        """As `sort`, for the new records of somebody known, which is most of what comes: at once, in one thread. None
-        where it takes more. Blocks for the disk."""
+        """Split a small batch of new records for known patients, using only local data. Blocks on disk I/O.
+
+        This is the fast path for most batches. It returns None if `sort` is needed.
+        """
         if len(delivery.changes) > AT_HAND_MAX or any(one.resource is None for one in delivery.changes):
             return None
         checked = _checked(delivery)
@@ -75,10 +77,10 @@ class Sorting:
         return self._row(delivery, shares)
 
     async def sort(self, delivery: Delivery) -> Row:
-        """What is to be kept. Raises Refused `bundle.*`, and as `People`."""
+        """Validate and split a batch. Raises Refused `bundle.*`, and as `People`."""
         changes = delivery.changes
         if not 1 <= len(changes) <= CHANGES_MAX:
-            raise Refused("bundle.oversized", f"{len(changes)} changes; a delivery has 1 to {CHANGES_MAX}")
+            raise Refused("bundle.oversized", f"{len(changes)} changes; a batch must have 1 to {CHANGES_MAX}")
         checked = await asyncio.to_thread(_checked, delivery)
         shares = _Shares([None] * len(changes))
         if checked:
@@ -105,7 +107,7 @@ class Sorting:
     async def _whose(self, chart: Chart, assembly: _Assembled, known: Mapping[str, Theirs]) -> Theirs:
         person = chart.person
         if person is None and not chart.called:
-            raise Refused("bundle.no_patient", "it does not say whose it is")
+            raise Refused("bundle.no_patient", "it does not reference a patient")
         if person is None or not person.places:
             raise Refused("receiving.unknown_patient", chart.called)
         before = next((known[name] for name in sorted(person.names) if name in known), None)
@@ -120,7 +122,7 @@ class Sorting:
     ) -> None:
         kept, number = assembly.spool.get(place), assembly.changes[place]
         change = delivery.changes[number]
-        # what several patients' records refer to is a record in each chart
+        # A shared resource becomes a separate record in each chart.
         is_first = shares.records[number] is None
         record = (change.record if is_first else None) or new_id()
         item = Item(record, kept.kind, kept.raw, kept.full_url, kept.id, change.condition)
@@ -131,7 +133,7 @@ class Sorting:
             shares.names.append(Named(name, whose.identity, record))
 
     async def _gone(self, delivery: Delivery, shares: _Shares) -> None:
-        """What is there no more is somebody's whose records came from this source before."""
+        """Add each deletion to the patient for whom the source sent that resource. Unknown resources are ignored."""
         gone = {place: one for place, one in enumerate(delivery.changes) if one.resource is None}
         marks = {place: self._people.mark(delivery.source, one.reference) for place, one in gone.items()}
         found = await asyncio.to_thread(self._inbox.called, marks.values()) if gone else {}
@@ -140,7 +142,7 @@ class Sorting:
                 continue
             known, record = found[mark]
             if not known.sealed:
-                continue  # the ledger erased all that they had
+                continue  # The patient's records are already erased.
             change = gone[place]
             *_, kind, identifier = change.reference.split("/")
             url = address(delivery.source, change.reference)
@@ -161,18 +163,18 @@ class Sorting:
 
 
 class _Assembled:
-    """The resources of a delivery, and beside them the Patients whom its source sent before."""
+    """A batch's resources together with the Patients that its source sent earlier."""
 
     def __init__(self, checked: Mapping[int, Checked], beside: Sequence[Theirs]) -> None:
         self.spool = Spool()
         self.checked = checked
         self.changes: dict[int, int] = {}
-        """By the place in the spool: which change it is."""
+        """Maps each spool position to its change's index."""
         self.beside: dict[int, Theirs] = {}
         self._known = beside
 
     def settle(self) -> Found:
-        """Whose everything is. Raises Refused `bundle.*` for the first fault."""
+        """Group the resources by patient. Raises Refused `bundle.*` if any cannot be assigned."""
         assembly = Assembly(self.spool)
         for whose in self._known:
             self.beside[self.spool.end] = whose
@@ -187,7 +189,7 @@ class _Assembled:
 
 
 def _checked(delivery: Delivery) -> dict[int, Checked]:
-    """The resources, by the places of their changes. Raises Refused `bundle.*`, with all that is wrong."""
+    """Validate a batch's resources and return them by index. Raises Refused `bundle.*` with all problems."""
     checked: dict[int, Checked] = {}
     problems: list[Problem] = []
     for number, change in enumerate(delivery.changes):
@@ -204,7 +206,7 @@ def _checked(delivery: Delivery) -> dict[int, Checked]:
 
 
 def _require_known(checked: Mapping[int, Checked], known: Set[str]) -> None:
-    """Raises Refused `receiving.unknown_patient` for records about somebody of whom nothing came."""
+    """Raise Refused `receiving.unknown_patient` if a record references a patient who was never received."""
     tails = {names.tail(one) for one in known}
     problems = [
         Problem("receiving.unknown_patient", "", f"is about {shown(name)}", place=one.resource.place)
@@ -217,7 +219,7 @@ def _require_known(checked: Mapping[int, Checked], known: Set[str]) -> None:
 
 
 def _called(one: Checked) -> set[str]:
-    """What others may call a resource."""
+    """Return the names by which other resources may reference this one."""
     found = set() if one.id is None else {f"{one.kind}/{one.id}"}
     if one.resource.full_url is not None:
         found.add(names.plain(one.resource.full_url))

@@ -1,4 +1,4 @@
-"""The road of an institution, opened beside its node by whoever brings records: the FHIR endpoint, or a program."""
+"""Assemble an institution's ingestion pipeline for the FHIR endpoint, the connector or another program."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from consilium.ingest.queue.withdrawals import Withdrawing
 from consilium.runtime.clock import monotonic_s
 
 LOCK_FOLDER: Final = "receiving"
-"""In the node's `data`, locked by whoever records."""
+"""The folder in the node's `data` folder that the recording process locks."""
 KNOWN_S: Final = 60.0
 """How long the list of available custodians is cached."""
 INCOMPLETE_S: Final = 2.0
@@ -38,9 +38,13 @@ INCOMPLETE_S: Final = 2.0
 async def opened(
     config: Config, session: Session, custodians: Sequence[RpcClient]
 ) -> AsyncIterator[Receiving]:
-    """The road of the institution whose `session` it is, at its own node. New patients' sensitive compartments go to
-    `custodians`, or if that is empty to those that the node can reach. Several processes may open it; what waits is
-    recorded by one of them. Raises Refused `receiving.unusable`, `classification.bad_table`."""
+    """Open the ingestion pipeline of the session's institution. Several processes may open it, but only one records.
+
+    New patients' sensitive compartments go to `custodians`, or if that is empty to those that the node can reach.
+
+    Raises:
+        Refused: `receiving.unusable` or `classification.bad_table`.
+    """
     section = config.intake
     inbox = await asyncio.to_thread(Inbox, config.folder / INBOX_FILE, section.waiting_bytes)
     try:
@@ -76,7 +80,7 @@ async def opened(
 
 
 class _Custodians:
-    """The other custodians whose nodes answer, by institution."""
+    """A cache of the other custodians whose nodes are reachable."""
 
     def __init__(self, session: Session, named: Sequence[RpcClient]) -> None:
         self._session = session
@@ -85,7 +89,10 @@ class _Custodians:
         self._expires_s = -math.inf
 
     async def answering(self) -> Mapping[bytes, RpcClient]:
-        """Return those that answered recently. Raises Refused `rpc.*` if the own node does not answer."""
+        """Return the recently reachable custodians by institution.
+
+        Raises Refused `rpc.*` if the local node is down.
+        """
         if monotonic_s() >= self._expires_s:
             session = self._session
             clients = self._named or list((await institutions.discover(session.rpc, CUSTODIAN)).values())

@@ -1,9 +1,8 @@
-"""What is gone at its source, or never was true: a last version that says so, and an order to erase.
+"""Withdraw records that were deleted at their source or entered in error.
 
-A wrong allergy must not live on, so the last version comes at once: it takes the record's place, and whoever read that
-is told. It has nothing of the content; its classes are the record's own. What never was true, or has no status to say
-it with, is erased besides, as the author of the record can: the patient may contest that for thirty days
-(docs/adr/0066).
+A wrong allergy must not stay visible, so the record is immediately replaced by an entered-in-error version without
+content, in the same categories. Its readers are notified. If the record was entered in error, or its type has no
+such status, its erasure is also requested. The patient may contest that for thirty days (docs/adr/0066).
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from consilium.runtime.transient_errors import is_away
 _SENSITIVITY: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 _CONFIDENTIALITY: Final = "http://terminology.hl7.org/CodeSystem/v3-Confidentiality"
 _RESTRICTED: Final = "R"
-"""The confidentiality of the restricted class, whose labels all say why it is sensitive."""
+"""Marks the restricted category, which has no sensitivity label that does not also reveal a reason."""
 _DONE: Final = frozenset({"erasure.erased", "erasure.id_taken", "erasure.unknown_record"})
 _log: Final = structlog.get_logger("gateway")
 
@@ -47,7 +46,7 @@ RECORDED_IN_ERROR: Final = "recorded-in-error"
 
 
 class Withdrawing:
-    """See the module. `journal` knows the classes of what was recorded."""
+    """Creates final versions and erasure requests. `journal` supplies the categories of earlier records."""
 
     def __init__(
         self, session: Session, inbox: Inbox, sealing: Sealing, journal: IntakeJournal, table: Table | None
@@ -59,7 +58,7 @@ class Withdrawing:
         self._earlier = EarlierClasses(journal, session.wallet)
 
     async def last_versions(self, identity: bytes, gone: Sequence[Item]) -> list[Item]:
-        """What takes the place of what is gone, where its type has a status that says so."""
+        """Return an entered-in-error version for each deleted record whose type supports that status."""
         found = []
         for item in gone:
             labels = await self._labels(identity, item)
@@ -70,7 +69,7 @@ class Withdrawing:
         return found
 
     async def erase(self, identity: bytes, gone: Sequence[Item]) -> None:
-        """Order the erasure of what never was true, and of what has no status. Ordering it again changes nothing."""
+        """Request the erasure of records that were entered in error or have no such status. Idempotent."""
         named = [item.record for item in gone if item.is_error or withdrawn(item.kind, identity, ()) is None]
         for record in named:
             order = self._sealing.mark("erasure", record.hex())
@@ -86,7 +85,7 @@ class Withdrawing:
                 await asyncio.to_thread(self._inbox.order, order, verdict.due_ms)
 
     async def carry_out(self) -> None:
-        """Carry out what was ordered, once its time to be contested is over."""
+        """Carry out the requested erasures whose contest period has ended."""
         for order in await asyncio.to_thread(self._inbox.due, self._session.clock_ms):
             try:
                 await erasure.carry_out(self._session, order)
@@ -101,7 +100,7 @@ class Withdrawing:
         return known is not None and known.author == self._session.identity
 
     async def _labels(self, identity: bytes, item: Item) -> list[str]:
-        """Sensitivity labels for the classes of what is gone: else its last version would stand in the open."""
+        """Return security labels for a deleted record's categories, so that its final version is equally protected."""
         names = {one for one in (item.full_url, f"{item.kind}/{item.id}" if item.id else None) if one}
         known = await asyncio.to_thread(self._earlier.known, identity, names)
         codes = {code for classes in known.values() for code in classes}
@@ -117,8 +116,7 @@ class Withdrawing:
 
 
 def withdrawn(kind: str, patient: bytes, labels: Sequence[str]) -> bytes | None:
-    """A resource of this type that says of itself that it was entered in error, and nothing else; None where the type
-    has no word for that."""
+    """Return a minimal entered-in-error resource of this type, or None if the type has no such status."""
     definition = types().get(kind)
     if definition is None:
         return None
@@ -158,12 +156,12 @@ def _status(definition: TypeDefinition, name: str) -> Any:
 
 
 def _unknown(definition: TypeDefinition, names: Sequence[str], patient: bytes) -> tuple[str, Any]:
-    """A required element, of which nothing is said."""
+    """Return a required element with a data-absent-reason instead of a value."""
     name = next((one for one in names if definition.members[one].type[0].isupper()), names[0])
     element = definition.members[name]
     if element.type == "Reference" and name in ("patient", "subject", "beneficiary", "for"):
         value: Any = {"reference": f"Patient/{patient.hex()}"}
-    elif "." in element.type:  # a part of the resource, with required elements of its own
+    elif "." in element.type:  # This is a backbone element with its own required elements.
         inner = types()[element.type]
         value = dict(_unknown(inner, one, patient) for one in inner.required) or UNKNOWN
     else:

@@ -1,11 +1,10 @@
-"""Whose record is whose: the resources of a document, told apart by patient.
+"""Group a document's resources by patient.
 
-A resource that says whom it is about belongs to that patient. What says nothing, a drug, a doctor, a visit's place,
-goes with whatever refers to it, and what tells about records (`Provenance`) goes with these: each chart gets its own
-copy. Where a document has one patient, all of it is theirs.
+A resource with a subject belongs to that patient. Shared resources (medications, practitioners, locations) are
+copied to each chart that references them, and a Provenance follows its targets. In a single-patient document,
+everything belongs to that patient.
 
-An export of many files has the patient in one and the results in another. So what has no Patient beside it is looked
-for among the other files of its folder: `delivery.py` gathers these in one `Assembly`.
+An export may have patients and their records in different files, so `input_files` merges them into one `Assembly`.
 """
 
 from __future__ import annotations
@@ -26,23 +25,25 @@ from consilium.ingest.validation.problems import Problem, Problems, shown
 from consilium.ledger.errors import Refused
 
 RESOURCES_MAX: Final = 4_000_000
-"""Of one run: the places of each stay in memory."""
+"""The limit per run. Each resource's position is kept in memory."""
 PATIENTS_MAX: Final = 100_000
-"""Of one run: what each is called stays in memory, about a kilobyte."""
+"""The limit per run. Each patient's names take about a kilobyte of memory."""
 
 LOOSE_MAX: Final = 500_000
-"""Of one run, resources that do not say whom they are about: what they refer to stays in memory."""
+"""The limit per run of resources without a patient, whose references are kept in memory."""
 _GROUP: Final = "Group"
 
 About = tuple[str, ...]
 Owner = int | str
-"""A patient by number, or how records call one who is not there."""
+"""A patient's index, or the reference to a patient who is not in the document."""
 
 
 @dataclass(slots=True)
 class Chart:
-    """The records of one patient, by their places in the spool. Without a `person`, somebody must say whose it is;
-    `called` is how the records name them."""
+    """One patient's records, as spool positions.
+
+    If `person` is None, `called` is their unresolved patient reference.
+    """
 
     person: Person | None
     called: str
@@ -50,13 +51,13 @@ class Chart:
 
     @property
     def says_who(self) -> bool:
-        """Whether the records come with what names their patient."""
+        """Whether the records came with a Patient resource."""
         return self.person is not None and bool(self.person.places or self.person.left_out)
 
 
 @dataclass(slots=True)
 class Found:
-    """What a document came to: charts, what is left out of them, what is odd, and what is about nobody, by type."""
+    """The grouping result: charts, skipped resources, warnings, and counts by type of resources without a patient."""
 
     charts: list[Chart] = field(default_factory=list)
     left_out: Problems = field(default_factory=Problems)
@@ -65,7 +66,7 @@ class Found:
 
 
 class Assembly:
-    """Takes resources in, one after the other, and says in the end whose they are."""
+    """Collects resources and groups them by patient."""
 
     def __init__(
         self,
@@ -75,8 +76,7 @@ class Assembly:
         is_export: bool = False,
         source: str = "",
     ) -> None:
-        """`is_export` is for a whole hospital's files, where not everything is some patient's. `source` stands before
-        the places of resources that are judged only when their file is forgotten."""
+        """Start a grouping. Set `is_export` for hospital-wide files. `source` prefixes the locations in messages."""
         self._source = source
         self._spool = spool
         self.is_export = is_export
@@ -87,16 +87,16 @@ class Assembly:
         self._links: dict[About, set[str]] = {}
         self._loose: list[Loose] = []
         self._kinds: dict[str, str] = {}
-        """By fullUrl: what `urn:` references lead to."""
+        """The resource type of each fullUrl, for checking `urn:` references."""
         self._named: dict[int, About] = {}
-        """By the hash of `Type/id` and fullUrl: whom a record is about, for what tells about that record."""
+        """Each record's patient references, by the hash of its `Type/id` and fullUrl."""
         self._open: list[tuple[int, tuple[Open, ...]]] = []
         self._gone: set[int] = set()
         self.found = Found()
         self.count = 0
 
     def read(self, document: Document) -> None:
-        """Take in a document. Raises Refused where all of it is refused."""
+        """Add a document's resources. Raises Refused if the whole document is rejected."""
         for item in document.items:
             if isinstance(item, Problem):
                 self.found.left_out.add(item)
@@ -105,7 +105,7 @@ class Assembly:
         self.found.remarks.add(*document.remarks)
 
     def add(self, resource: Resource) -> None:
-        """Take in a resource."""
+        """Validate and add a resource."""
         self.count += 1
         if self.count > RESOURCES_MAX:
             raise Refused(
@@ -138,7 +138,7 @@ class Assembly:
             self._record(checked, place, called)
 
     def _meet(self, person: Person) -> None:
-        """A Patient that is sent again, under the same name and with no other numbers, is one person."""
+        """Add a Patient, merging it with an earlier one that has the same name and no conflicting identifiers."""
         known = next((self._met[name] for name in sorted(person.names) if name in self._met), None)
         if known is not None and known.may_be(person):
             known.places += person.places
@@ -155,7 +155,7 @@ class Assembly:
     def _record(self, checked: Checked, place: int, called: set[str]) -> None:
         if not checked.about:
             if len(self._loose) == LOOSE_MAX:
-                told = f"more than {LOOSE_MAX} resources that say no patient: import them in several runs"
+                told = f"more than {LOOSE_MAX} resources without a patient: import them in several runs"
                 raise Refused("bundle.oversized", told)
             self._loose.append(Loose(place, checked.kind, tuple(called), checked.links))
             return
@@ -168,7 +168,7 @@ class Assembly:
             self._named[hash(name)] = about
 
     def absorb(self, other: Assembly) -> None:
-        """Take over what another document of the same export has."""
+        """Merge in another document of the same export."""
         for person in other.people:
             self._meet(person)
         for about, places in other._groups.items():
@@ -182,10 +182,10 @@ class Assembly:
         self.found.left_out.join(other.found.left_out)
         self.found.remarks.join(other.found.remarks)
 
-    # --- whose ----------------------------------------------------------------------------------------------------
+    # --- grouping -----------------------------------------------------------------------------------------------------
 
     def settle(self) -> Found:
-        """Whose the resources are, all of them being known."""
+        """Group the resources by patient, after all have been added."""
         self._close_references()
         people = Directory(self.people)
         owners: dict[About, Owner | None] = {about: self._owner(about, people) for about in self._groups}
@@ -208,8 +208,7 @@ class Assembly:
         return self.found
 
     def _owner(self, about: About, people: Directory) -> Owner | None:
-        """The patient of these records, by number; how they call a patient who is not there; None where they are left
-        out, or about something else than a patient."""
+        """Return the records' patient index or unresolved reference, or None if they are skipped or have none."""
         known = {people.find(name) for name in about if self._kinds.get(name, "Patient") == "Patient"}
         known.discard(Directory.ANYBODY)
         if len(known) == 1 and None not in known:
@@ -224,13 +223,13 @@ class Assembly:
         return None
 
     def _unsaid(self, about: About) -> None:
-        """Records about a group, a device or a place are like those that say nothing."""
+        """Treat records whose subject is a group, device or location as shared resources."""
         for place in self._groups[about]:
             kept = self._spool.get(place)
             self._loose.append(Loose(place, kept.kind, tuple(_own_names(kept)), tuple(self._links[about])))
 
     def _share(self, owners: Mapping[About, Owner | None], charts: dict[Owner, Chart]) -> None:
-        """Give each chart what its records refer to, and what tells about them."""
+        """Add to each chart the shared resources that it references, and those that reference its records."""
         if not charts and any(is_somebodys(one.kind) for one in self._loose):
             charts[""] = Chart(None, "", array("q"))
         alone = next(iter(charts)) if len(charts) == 1 else None
@@ -256,15 +255,15 @@ class Assembly:
             elif one.kind == _GROUP or not (whose or is_somebodys(one.kind)):
                 self.found.nobodys[one.kind] += 1
             elif whose:
-                self._leave_out(one.place, "bundle.several_patients", "tells of records of several patients")
+                self._leave_out(one.place, "bundle.several_patients", "refers to records of several patients")
             else:
-                told = "does not say whose it is, and the file is about several patients"
+                told = "does not reference a patient, and the file is about several patients"
                 self._leave_out(one.place, "bundle.no_patient", told)
 
     def _told_of(
         self, one: Loose, owners: Mapping[About, Owner | None], people: Directory
     ) -> frozenset[Owner]:
-        """The patients whom a resource names, or whose records it does."""
+        """Return the patients that a shared resource references, directly or through their records."""
         found: set[Owner | None] = {
             owners.get(self._named[hash(name)]) for name in one.links if hash(name) in self._named
         }
@@ -272,12 +271,12 @@ class Assembly:
         return frozenset(owner for owner in found if owner is not None and owner != Directory.ANYBODY)
 
     def _close_references(self) -> None:
-        """References that only mean something inside the document must lead somewhere in it."""
+        """Skip resources whose document-local references are dangling or point to a disallowed type."""
         for place, references in self._open:
             for one in references:
                 kind = self._kinds.get(one.name)
                 if kind is None:
-                    told = f"{one.name:.60} is the fullUrl of no entry of the bundle"
+                    told = f"{one.name:.60} is not the fullUrl of any entry in the bundle"
                     self._leave_out(place, "bundle.dangling_reference", told, one.path)
                 elif one.targets and kind not in one.targets:
                     self._leave_out(place, "bundle.invalid_resource", may_not(kind, one.targets), one.path)
@@ -293,7 +292,10 @@ def _not_theirs(about: About, known: set[int | None], people: Directory) -> tupl
         return "bundle.several_patients", "is about several patients"
     strange = next((one for one in about if people.find(one) is None), about[0])
     called = "an identifier that no Patient here has" if strange.startswith("?") else shown(strange)
-    told = f"is about {called}, and that is none of the file's patients. If it is an older id of one of them, say so:"
+    told = (
+        f"is about {called}, which is not one of the file's patients. If it is an older id of one of them, "
+        "use:"
+    )
     way = (
         f"--same-patient {strange.rpartition('/')[2]}=ID"
         if not strange.startswith("?")

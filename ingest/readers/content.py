@@ -1,8 +1,7 @@
-"""A file's bytes as its forms see them: unpacked, with a beginning in characters, and never more than the limits.
+"""Open input files for the readers, unpacking gzip and ZIP and converting UTF-16, with size limits.
 
-Hospitals send what their systems write: packed with gzip, in UTF-16 as Windows saves it, several files in one ZIP. What
-was unpacked, or written anew in UTF-8, stands in a file without a name, which the system takes away when the import
-ends, however it ends.
+Unpacked and converted data goes to anonymous temporary files, which the operating system removes even after a
+crash.
 """
 
 from __future__ import annotations
@@ -25,12 +24,12 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.encodings import encoding_of
 
 FILE_BYTES_MAX: Final = 4 * 1024**3
-"""Of a file, and of what unpacking it gives."""
+"""The maximum size of a file, before and after unpacking."""
 WHOLE_BYTES_MAX: Final = 64 * 1024**2
-"""Of what is read at once: a document that is no list of lines."""
+"""The maximum size of a document that must be read into memory whole."""
 ARCHIVE_FILES_MAX: Final = 10_000
 SPOOL_BYTES: Final = 8 * 1024**2
-"""What is unpacked stays in memory up to here, and is on disk beyond."""
+"""Unpacked data beyond this size moves from memory to disk."""
 BEGINNING_BYTES: Final = 4_096
 CHUNK_BYTES: Final = 256 * 1024
 
@@ -40,7 +39,10 @@ _ZIP: Final = b"PK\x03\x04"
 
 
 class Content:
-    """What is in a file. `name` is as messages say it; `beginning` its first characters, for recognising its form."""
+    """An unpacked input file.
+
+    `name` is used in messages, and `beginning` holds its first characters for format detection.
+    """
 
     def __init__(self, name: str, file: IO[bytes], size: int) -> None:
         self.name = name
@@ -54,7 +56,7 @@ class Content:
         self._utf8: IO[bytes] | None = None
 
     def whole(self, bytes_max: int = WHOLE_BYTES_MAX) -> bytes:
-        """All bytes, as they came. Raises Refused `bundle.oversized`, `bundle.empty`, `bundle.unreadable`."""
+        """Return all bytes unchanged. Raises Refused `bundle.oversized`, `bundle.empty`, `bundle.unreadable`."""
         if self.size > bytes_max:
             raise Refused(
                 "bundle.oversized",
@@ -66,7 +68,7 @@ class Content:
         return raw
 
     def text(self) -> IO[bytes]:
-        """All text as UTF-8, without a byte order mark, from its beginning. Raises Refused `bundle.not_utf8`."""
+        """Return a UTF-8 stream positioned after any byte order mark. Raises Refused `bundle.not_utf8`."""
         if self.encoding == "utf-8":
             self._file.seek(self._mark)
             return self._file
@@ -76,7 +78,7 @@ class Content:
         return self._utf8
 
     def whole_text(self, bytes_max: int = WHOLE_BYTES_MAX) -> bytes:
-        """All text as UTF-8, byte order mark and all where it was that. Raises as `whole` and `text`."""
+        """Return the whole text as UTF-8. A UTF-8 file keeps its byte order mark. Raises as `whole` and `text`."""
         if self.encoding == "utf-8":
             return self.whole(bytes_max)
         if self.size > 2 * bytes_max:
@@ -87,7 +89,7 @@ class Content:
         return raw
 
     def close(self) -> None:
-        """Give back what reading took."""
+        """Close the file and any temporary copy."""
         self._file.close()
         if self._utf8 is not None:
             self._utf8.close()
@@ -105,14 +107,17 @@ class Content:
             written.write(decoder.decode(b"", final=True).encode())
         except UnicodeError:
             written.close()
-            raise Refused("bundle.not_utf8", f"the file begins as {self.encoding}, and is not") from None
+            raise Refused(
+                "bundle.not_utf8", f"the file starts as {self.encoding}, but is not valid in that encoding"
+            ) from None
         return written
 
 
 def contents_of(path: Path) -> Iterator[Content]:
-    """What is in a file: itself, or what it packs. Each is closed when the next is asked for.
+    """Yield a file's content, or each member of an archive. Each is closed when the next is requested.
 
-    Raises Refused `bundle.unreadable`, `bundle.empty`, `bundle.oversized`, with what to do.
+    Raises:
+        Refused: `bundle.unreadable`, `bundle.empty` or `bundle.oversized`.
     """
     with ExitStack() as stack:
         file, size = _opened(path, stack)
@@ -131,7 +136,7 @@ def _opened(path: Path, stack: ExitStack) -> tuple[IO[bytes], int]:
     try:
         status = os.stat(path)
         if not stat.S_ISREG(status.st_mode):
-            raise Refused("bundle.unreadable", f"{path} is no regular file")
+            raise Refused("bundle.unreadable", f"{path} is not a regular file")
         if status.st_size > FILE_BYTES_MAX:
             raise Refused(
                 "bundle.oversized",
@@ -202,5 +207,5 @@ def _spool() -> IO[bytes]:
 
 
 def in_memory(raw: bytes, name: str = "the document") -> Content:
-    """Bytes that came in another way than by a file, unpacked already."""
+    """Wrap unpacked bytes as a `Content`."""
     return Content(name, io.BytesIO(raw), len(raw))

@@ -1,7 +1,7 @@
-"""Resources that a converter made from another form of record.
+"""Shared functions for resources converted from other formats.
 
-A converter can be wrong, and what it made has to be R4 like all else. What is not is dropped, with a remark: the
-original is in the chart, so nothing is lost, and one odd element does not refuse a document.
+A converted resource that is not valid R4 is dropped with a warning. The original document is stored too, so nothing
+is lost.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ _json: Final = msgspec.json.Encoder()
 
 
 def resource(value: Json, place: str, full_url: str) -> Resource:
-    """A resource from its members."""
+    """Encode a converted value as a `Resource`."""
     raw = _json.encode(value)
     return Resource(raw, place, full_url, read_json(raw, JSON_DEPTH_MAX, RESOURCE_VALUES_MAX))
 
 
 def sound(made: Iterable[Resource], remarks: list[Problem]) -> Iterator[Resource]:
-    """Those that are R4; of the others it is remarked that only the original has them."""
+    """Yield the valid resources, and add a warning to `remarks` for each invalid one."""
     for one in made:
         checked = check(one)
         if not checked.faults:
             yield replace(one, checked=checked)
             continue
         first = checked.faults[0]
-        told = f"{first.reason}: what it says of this is in the original alone"
+        told = f"{first.reason}: this entry is kept only in the original"
         if len(remarks) < LISTED_MAX:
             remarks.append(Problem(first.code, first.path or checked.kind, told, place=one.place))
 
 
 def labelled(value: Json, confidentiality: str) -> Json:
-    """With the confidentiality (`R`, `V`) that the whole document has; without one, as it is."""
+    """Add the document's confidentiality label (`R` or `V`) to a resource, if there is one."""
     if not confidentiality:
         return value
     label = {"system": _CONFIDENTIALITY, "code": confidentiality}
@@ -54,16 +54,18 @@ def labelled(value: Json, confidentiality: str) -> Json:
 
 
 def names(digest: bytes) -> uuid.UUID:
-    """What the names of a document's resources are derived from: the same whenever the document comes again, and known
-    to nobody who does not have it."""
+    """Return the UUID namespace for a document's resources.
+
+    It is deterministic, but unguessable without the document.
+    """
     return uuid.UUID(bytes=digest[:16], version=4)
 
 
 def named(base: uuid.UUID, *what: object) -> str:
-    """A name for one resource of a document."""
+    """Return the deterministic URN of one resource in a document."""
     return uuid.uuid5(base, " ".join(map(str, what))).urn
 
 
 def references(made: Sequence[Resource]) -> list[str]:
-    """How the original names what was made of it."""
+    """Return the fullUrls of converted resources, for the original's DocumentReference."""
     return [one.full_url for one in made if one.full_url is not None]

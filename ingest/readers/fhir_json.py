@@ -1,7 +1,7 @@
-"""FHIR as JSON in one piece: a Bundle of any type that holds records, or one resource.
+"""Read a FHIR JSON file that holds a Bundle or a single resource.
 
-What a transaction asks for must be what an import does, or all of it is refused: FHIR says that a transaction fails as
-a whole. The other types only hold records, and a bad one is that record's matter alone.
+A transaction with an unsupported request is rejected as a whole, as FHIR requires. In other Bundle types, an
+invalid entry affects only itself.
 
 Sources: FHIR R4 bundle.html, http.html#transaction.
 """
@@ -33,27 +33,27 @@ _OUTCOME: Final = "OperationOutcome"
 
 
 class FhirJson:
-    """See the module."""
+    """The reader for FHIR JSON."""
 
     name: Final = "FHIR JSON"
 
     def is_form_of(self, content: Content) -> bool:
-        """Whether it begins as JSON does."""
+        """Return whether the content starts like JSON."""
         return content.beginning.startswith(("{", "[")) and not content.beginning.startswith("{\\rtf")
 
     def read(self, content: Content) -> Iterator[Document]:
-        """The one document."""
+        """Yield the file's single document."""
         yield read_document(content.whole_text())
 
 
 def read_document(raw: bytes, place: str = "") -> Document:
-    """A Bundle or a resource, from its bytes. `place` is where in the file it stands. Raises Refused `bundle.*`."""
+    """Parse a Bundle or resource. `place` is its location in the file, for messages. Raises Refused `bundle.*`."""
     value = read_json(raw, JSON_DEPTH_MAX, LIMITS.values_max)
     if isinstance(value, list) and value and isinstance(value[0], dict) and "resourceType" in value[0]:
-        told = "it is a JSON list of resources: put each on a line of its own, and call the file .ndjson"
+        told = "it is a JSON list of resources: put each on its own line, and name the file .ndjson"
         raise Refused("bundle.other_format", told)
     if not isinstance(value, dict):
-        raise Refused("bundle.not_bundle", "the document is no JSON object")
+        raise Refused("bundle.not_bundle", "the document is not a JSON object")
     kind = value.get("resourceType")
     if not isinstance(kind, str):
         said = f"its resourceType is {shown(kind)}" if kind is not None else "it has no resourceType"
@@ -71,14 +71,14 @@ def _entries(raw: bytes, bundle: Mapping[str, Any], before: str) -> Iterator[Res
     kind = bundle.get("type")
     if "type" in bundle and kind not in HOLDING:
         way = (
-            "export the chart as it is today, not its history"
+            "export the current chart, not its history"
             if kind == "history"
-            else "a bundle of records has another"
+            else "use a Bundle type that holds records, such as collection"
         )
         raise Refused("bundle.not_transaction", f"its type is {shown(kind)}: {way}")
     items: Any = bundle.get("entry", [])
     if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
-        raise refuse([Problem("bundle.malformed", "Bundle.entry", "is no list of objects")])
+        raise refuse([Problem("bundle.malformed", "Bundle.entry", "is not a list of objects")])
     if not items:
         raise Refused("bundle.empty", "the bundle has no entries")
     if len(items) > LIMITS.entries_max:
@@ -93,7 +93,7 @@ def _entries(raw: bytes, bundle: Mapping[str, Any], before: str) -> Iterator[Res
         full_url = item.get("fullUrl") if isinstance(item.get("fullUrl"), str) else None
         resource = item.get("resource")
         if isinstance(resource, dict) and resource.get("resourceType") == _OUTCOME:
-            continue  # what the server said of the search is nobody's record
+            continue  # An OperationOutcome describes the search and is not a record.
         if _is_answer(kind, resource):
             if resource.get("entry"):
                 yield from _entries(original, resource, f"{place} ")
@@ -106,14 +106,13 @@ def _entries(raw: bytes, bundle: Mapping[str, Any], before: str) -> Iterator[Res
 
 
 def _is_answer(kind: Any, resource: Any) -> TypeGuard[dict[str, Any]]:
-    """Whether an entry has what a search found, as the response to a batch of searches does: records, and none itself.
-    Who asks to record such a Bundle means the Bundle."""
+    """Return whether an entry is a nested searchset to unpack. In a transaction or batch, it is recorded as it is."""
     is_bundle = isinstance(resource, dict) and resource.get("resourceType") == "Bundle"
     return is_bundle and kind not in _ASKING and resource.get("type") == "searchset"
 
 
 def _wrongly_asked(items: Sequence[Mapping[str, Any]], before: str, *, whole: bool) -> Iterator[Problem]:
-    """What a transaction asks for that an import does not do, or that makes it fail."""
+    """Yield the unsupported or conflicting requests in a transaction or batch."""
     urls: dict[str, int] = {}
     ids: dict[str, int] = {}
     for index, item in enumerate(items):
@@ -127,7 +126,7 @@ def _wrong(item: Mapping[str, Any]) -> str | None:
     request, resource = item.get("request"), item.get("resource")
     method = request.get("method") if isinstance(request, dict) else None
     if method is not None and method not in _RECORDING:
-        return f"asks for {shown(method)}: this importer records resources, by POST or PUT, and does nothing else"
+        return f"asks for {shown(method)}: the importer supports only POST and PUT"
     if not isinstance(resource, dict):
         return "has no resource to record"
     try:
@@ -138,7 +137,7 @@ def _wrong(item: Mapping[str, Any]) -> str | None:
 
 
 def _again(item: Mapping[str, Any], index: int, urls: dict[str, int], ids: dict[str, int]) -> str | None:
-    """Whether an earlier entry has the same name: in a transaction each stands for one resource."""
+    """Return an error message if an entry repeats an earlier fullUrl or id, which a transaction forbids."""
     url, resource = item.get("fullUrl"), item["resource"]
     if isinstance(url, str):
         first = urls.setdefault(reference_names.plain(url), index)
@@ -148,12 +147,15 @@ def _again(item: Mapping[str, Any], index: int, urls: dict[str, int], ids: dict[
         called = f"{resource.get('resourceType')}/{resource['id']}"
         first = ids.setdefault(called, index)
         if first != index:
-            return f"is {called:.80} again, as entry[{first}]: such a transaction fails. Take out the outdated one"
+            return (
+                f"is {called:.80} again, as entry[{first}]: a transaction cannot repeat a resource. Remove "
+                "the outdated one"
+            )
     return None
 
 
 def _around(bundle: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """What is odd about the bundle around the records."""
+    """Validate the Bundle's own elements, without its resources."""
     bare = [
         {name: part for name, part in item.items() if name != "resource"} or {"id": "bare"}
         for item in bundle["entry"]

@@ -1,8 +1,8 @@
-"""Which release of FHIR a resource is of, when it is not R4.
+"""Detect which other FHIR release an invalid resource belongs to.
 
-Much of STU3 and R5 looks like R4 and means something else, so a file of another release is refused by its name. The
-models of `fhir.resources` know STU3, R4B and R5; they are asked only about what R4 does not know, for loading them
-takes time. R4B is R4 with 13 more resources, which are taken as they are.
+STU3 and R5 often look like R4 but mean something else, so such files are rejected with the release's name. The
+`fhir.resources` models are slow to load, and are consulted only after R4 validation fails. The 13 resource types
+that R4B adds are accepted.
 """
 
 from __future__ import annotations
@@ -53,29 +53,33 @@ _DSTU2: Final[Mapping[str, frozenset[str]]] = {
     "Practitioner": frozenset({"practitionerRole"}),
     "Procedure": frozenset({"notPerformed", "reasonNotPerformed", "request"}),
 }
-"""What only DSTU2 has: types, or elements of types that later releases have too."""
+"""The types (empty set) and elements that exist only in DSTU2."""
 _OF_ANOTHER: Final = re.compile(
-    r"is no element of|is no resource of|is a list, but may occur|is no list, but may repeat|is no JSON object"
+    r"is not an element of|is not a resource of|is a list, but may occur|is not a list, but may repeat"
+    r"|is not a JSON object"
 )
-"""Faults that another release explains; a wrong code or date is wrong in all of them."""
+"""Matches the validation errors that a different release could explain.
+
+A wrong code or date is wrong in all releases.
+"""
 _NEWEST, _OLD, _OLDER = "R5", "STU3", "DSTU2"
 
 
 def other_release(resource: Mapping[str, Any], faults: Sequence[tuple[str, str]]) -> str | None:
-    """The release that a resource with these faults is of; None where it is R4 with faults."""
+    """Return the release that explains a resource's validation errors, or None if it is just invalid R4."""
     if not any(_OF_ANOTHER.search(reason) for _, reason in faults):
         return None
     kind = resource["resourceType"]
     unknown = {
         path.partition(".")[2]
         for path, reason in faults
-        if "is no element of" in reason and path.count(".") == 1
+        if "is not an element of" in reason and path.count(".") == 1
     }
     only = _DSTU2.get(kind)
     if only is not None and (not only or only & unknown):
         return _OLDER
     if any(path.endswith(".family") and "is a list" in reason for path, reason in faults):
-        return _OLDER  # people had several family names there
+        return _OLDER  # DSTU2 allowed several family names.
     for release in (_OLD, _NEWEST):
         model = _model(release, kind)
         if model is None:
@@ -89,12 +93,12 @@ def other_release(resource: Mapping[str, Any], faults: Sequence[tuple[str, str]]
 
 
 def r4b_findings(resource: Mapping[str, Any]) -> Findings:
-    """What is to be said of a resource that only R4B has."""
+    """Validate a resource whose type exists only in R4B."""
     kind = resource["resourceType"]
     model = _model("R4B", kind)
     if model is None or not _is_valid(model, resource):
         return Findings(
-            faults=[("resourceType", f"{kind} is no resource of FHIR R4, and this one is not valid R4B")]
+            faults=[("resourceType", f"{kind} is not a resource of FHIR R4, and this one is not valid R4B")]
         )
     told = [("resourceType", f"{kind} is a resource of R4B, which R4 does not have")]
     return Findings(remarks=told, references=list(_references(resource, kind, kind)), resource_types={kind})
@@ -123,7 +127,7 @@ def _model(release: str, kind: str) -> type[BaseModel] | None:
 
 
 def _references(value: Any, path: str, member: str) -> Iterator[FoundReference]:
-    """All references in a resource of which the table of R4 knows nothing."""
+    """Yield all references in a resource whose type has no R4 definition."""
     if isinstance(value, list):
         for position, item in enumerate(value):
             yield from _references(item, f"{path}[{position}]", member)

@@ -1,4 +1,4 @@
-"""FHIR as XML: each resource is written as the JSON that says the same, and the original is kept beside them."""
+"""Read FHIR XML by converting it to JSON, and keep the original file with the resources."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ _ROOT: Final = re.compile(
 
 
 class FhirXml:
-    """See the module."""
+    """The reader for FHIR XML."""
 
     name: Final = "FHIR XML"
 
     def is_form_of(self, content: Content) -> bool:
-        """Whether its first element is of FHIR."""
+        """Return whether the content is XML in the FHIR namespace."""
         return content.beginning.startswith("<") and _ROOT.search(content.beginning) is not None
 
     def read(self, content: Content) -> Iterator[Document]:
-        """The one document."""
+        """Yield the file's single document."""
         made_of_it = json_of(xml_text(content), LIMITS.values_max, 2 * JSON_DEPTH_MAX)
         document = read_document(made_of_it)
         items = list(document.items)
@@ -43,7 +43,7 @@ class FhirXml:
 
 
 def _about(resource: Resource) -> str | None:
-    """Whom a resource is about, as it says it."""
+    """Return a resource's subject or patient reference, or None."""
     said = resource.value.get("subject", resource.value.get("patient"))
     reference = said.get("reference") if isinstance(said, dict) else None
     return reference if isinstance(reference, str) else None

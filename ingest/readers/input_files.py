@@ -1,9 +1,7 @@
-"""Files and folders as hospitals hand them over, read into charts: what can be taken, what is odd, what is wrong.
+"""Read input files and folders into per-patient charts, with errors and warnings for each file.
 
-Nothing is decided here: a caller sees every file and every fault, and then takes all, some or nothing. What was read
-stands in a `Spool`, so that memory holds one chart at a time, however much was delivered.
-
-Everything blocks, and reading is heavy: in a thread, not on the event loop.
+The caller decides what to import. Resources are held in a `Spool`, so only one chart is in memory at a time. All
+calls block and are CPU-heavy, so run them off the event loop.
 """
 
 from __future__ import annotations
@@ -29,13 +27,12 @@ from consilium.ingest.validation.problems import Problems, refuse
 from consilium.ledger.errors import Refused
 
 FILES_MAX: Final = 100_000
-"""Of one run, those in folders included."""
+"""The maximum number of files per run, including those in folders."""
 
 
 @dataclass(slots=True)
 class Part:
-    """Records of one patient, from one file or from an export of several. `path` names it; `sha256` is the same
-    whenever it comes again."""
+    """One patient's records from a file or a multi-file export. `sha256` identifies a repeated import."""
 
     path: Path
     sha256: bytes
@@ -46,19 +43,19 @@ class Part:
 
     @property
     def bundle(self) -> Bundle:
-        """The records. They are read when they are asked for, and kept until `release`."""
+        """The records, loaded on first use and cached until `release`."""
         if not self._bundle:
             self._bundle.append(bundle_of(self.chart, self.places, self.spool, self.sha256))
         return self._bundle[0]
 
     def release(self) -> None:
-        """Give back the memory."""
+        """Free the cached records."""
         self._bundle.clear()
 
 
 @dataclass(slots=True)
 class Outcome:
-    """What became of a file, or of an export of several. `records` go in; `nobodys` are about no patient, by type."""
+    """The result of reading a file or export. `nobodys` counts the resources without a patient, by type."""
 
     path: Path
     form: str = ""
@@ -71,7 +68,7 @@ class Outcome:
     claims: list[Claim] = field(default_factory=list)
 
     def take(self, found: Found) -> None:
-        """What an assembly came to."""
+        """Add a grouping's counts, errors and warnings."""
         self.left_out.join(found.left_out)
         self.remarks.join(found.remarks)
         self.nobodys += found.nobodys
@@ -81,14 +78,17 @@ class Outcome:
 
 @dataclass(slots=True)
 class Delivery:
-    """All that was read."""
+    """Everything that a run read: the importable parts, and an outcome for each file."""
 
     parts: list[Part] = field(default_factory=list)
     outcomes: list[Outcome] = field(default_factory=list)
 
 
 class Reader:
-    """Reads what one run imports. `same` says which patients' ids mean another's: `Patient/2` -> `Patient/12`."""
+    """Reads the files of one import run.
+
+    `same` maps old patient references to new ones: `Patient/2` to `Patient/12`.
+    """
 
     def __init__(self, same: Mapping[str, str] | None = None) -> None:
         self._same = dict(same or {})
@@ -98,14 +98,14 @@ class Reader:
         self._delivery = Delivery()
 
     def read(self, paths: Iterable[Path], progress: Callable[[Path], None] = lambda path: None) -> Delivery:
-        """Read files, and all that is in folders. Never raises for what is in them: each outcome says it."""
+        """Read files and folders. Errors in a file are reported in its outcome instead of being raised."""
         for path in files_in(paths):
             self._file(path)
             progress(path)
         return self._settled()
 
     def read_content(self, content: Content) -> Delivery:
-        """Read what is in memory."""
+        """Read content that is already in memory."""
         self._one(content)
         return self._settled()
 
@@ -116,7 +116,7 @@ class Reader:
         return self._delivery
 
     def close(self) -> None:
-        """Forget what was read: the parts have no records any more."""
+        """Discard the spool. The parts can no longer load their records."""
         self._spool.close()
 
     def _file(self, path: Path) -> None:
@@ -125,7 +125,7 @@ class Reader:
             for content in contents_of(path):
                 self._one(content)
         except Refused as refusal:
-            # Of an archive that is damaged, what it gave before does not go in either.
+            # Discard everything from a damaged archive.
             del self._delivery.parts[taken:]
             self._delivery.outcomes.append(Outcome(path, refusal=refusal))
             return
@@ -134,7 +134,7 @@ class Reader:
             parts[0].sha256 = _digest(path)
 
     def _one(self, content: Content) -> None:
-        """A file, or one in an archive."""
+        """Read one file or archive member."""
         path = Path(content.name)
         outcome = Outcome(path)
         self._delivery.outcomes.append(outcome)
@@ -142,7 +142,7 @@ class Reader:
         try:
             self._content(content, path, outcome)
         except Refused as refusal:
-            # What a file gave before it was refused does not go in half.
+            # Discard the partial results of a rejected file.
             del self._delivery.parts[taken:]
             outcome.refusal, outcome.records, outcome.charts = refusal, 0, 0
 
@@ -189,10 +189,12 @@ class Reader:
 
 
 def read_chart(raw: bytes, left_out: Problems | None = None) -> Bundle:
-    """The records of one patient, from the bytes of a file in any form that is known, not packed.
+    """Read one patient's records from unpacked bytes in any supported format.
 
-    Raises Refused `bundle.*`: several patients refuse it, or none, and one fault does, unless what has faults may be
-    `left_out` and listed there.
+    If `left_out` is given, invalid resources are listed there instead of causing an error.
+
+    Raises:
+        Refused: `bundle.*`, including if there is not exactly one patient.
     """
     reader = Reader()
     try:
@@ -205,7 +207,7 @@ def read_chart(raw: bytes, left_out: Problems | None = None) -> Bundle:
             elif outcome.left_out:
                 raise refuse(outcome.left_out.listed)
         if not delivery.parts or not delivery.parts[0].chart.says_who:
-            raise Refused("bundle.no_patient", "no Patient says whose the records are")
+            raise Refused("bundle.no_patient", "the records have no Patient resource")
         if len(delivery.parts) > 1:
             raise Refused("bundle.several_patients", f"the records make {len(delivery.parts)} charts")
         return delivery.parts[0].bundle
@@ -214,9 +216,10 @@ def read_chart(raw: bytes, left_out: Problems | None = None) -> Bundle:
 
 
 def files_in(paths: Iterable[Path]) -> Iterator[Path]:
-    """The files, and those in folders, in the order of their names; hidden ones are not looked at.
+    """Yield the given files and those in the given folders, sorted by name, skipping hidden ones.
 
-    Raises Refused `bundle.oversized` where there are more than FILES_MAX.
+    Raises:
+        Refused: `bundle.oversized` if there are more than FILES_MAX.
     """
     count = 0
     for path in paths:

@@ -1,7 +1,7 @@
-"""NDJSON: a resource or a Bundle on each line, as bulk exports have it, and of any length.
+"""Stream NDJSON, with one resource or Bundle per line.
 
-Lines are read one after the other and never all at once. Resources on lines of their own are one export, together with
-the other files of their folder: such exports have a file for each type. A Bundle on a line stands for itself.
+Single resources from all files in a folder form one export, because bulk exports have a file per type. Each Bundle
+is a separate document.
 
 Source: FHIR Bulk Data Access, export.html.
 """
@@ -34,12 +34,14 @@ _typed_in: Final = msgspec.json.Decoder(_Typed)
 
 
 class Ndjson:
-    """See the module."""
+    """The reader for NDJSON."""
 
     name: Final = "NDJSON"
 
     def is_form_of(self, content: Content) -> bool:
-        """Whether the first line is a whole object, or the file is called so, and another begins on the next."""
+        """Return whether the first two lines start JSON objects, and the first is complete or the file is named as
+        NDJSON.
+        """
         if not content.beginning.startswith("{"):
             return False
         try:
@@ -52,7 +54,10 @@ class Ndjson:
         return second.startswith(b"{")
 
     def read(self, content: Content) -> Iterator[Document]:
-        """The resources as one document; then each Bundle. Raises Refused `bundle.oversized`, `bundle.not_utf8`."""
+        """Yield one document with the single resources, then each Bundle.
+
+        Raises `bundle.oversized`, `bundle.not_utf8`.
+        """
         count = _count(content.text())
         if count > RESOURCES_MAX:
             raise Refused(
@@ -93,7 +98,7 @@ def _is_bundle(line: bytes) -> bool:
 
 
 def _lines(text: IO[bytes]) -> Iterator[tuple[int, bytes]]:
-    """Number and bytes of each line that has any, without the white space around it."""
+    """Yield the number and stripped bytes of each non-empty line."""
     number = 0
     while line := text.readline(RESOURCE_BYTES_MAX + 2):
         number += 1

@@ -1,8 +1,7 @@
-"""The original beside what was made of it.
+"""Store the original of a converted file in the same chart, byte for byte.
 
-A record that was made from another form says what a converter understood. What somebody signed is the original, so it
-goes into the same chart, byte for byte, inside a DocumentReference that names what was made of it. Documents are closed
-unless something says that they may be open, and this one takes on every class of the records that it names.
+A conversion may be wrong, so the original is kept in a DocumentReference that references the converted resources.
+Like any document, it is restricted by default, and it inherits the categories of those resources.
 """
 
 from __future__ import annotations
@@ -17,17 +16,19 @@ from consilium.ingest.readers.reader import Resource
 from consilium.ingest.validation.problems import Problem
 
 ORIGINAL_BYTES_MAX: Final = 12 * 1024**2
-"""In base64 it is a third longer, and a resource has its limit."""
+"""Base64 adds a third, and the result must fit the resource size limit."""
 
 
 def kept(
     raw: bytes, media_type: str, place: str, patient: str | None, made: Sequence[str]
 ) -> Resource | Problem:
-    """A resource that holds the original. `patient` and `made` are references to what was made of it; `place` is where
-    in the file it stands."""
+    """Wrap an original in a DocumentReference for `patient` that references `made`, or return a Problem if it is too
+    large.
+    """
     if len(raw) > ORIGINAL_BYTES_MAX:
         told = (
-            f"the original has {len(raw)} bytes, and at most {ORIGINAL_BYTES_MAX} are kept beside the records"
+            f"the original has {len(raw)} bytes; the limit for storing it with the records is "
+            f"{ORIGINAL_BYTES_MAX}"
         )
         return Problem("bundle.oversized", "", told, place=place)
     attachment = {

@@ -1,8 +1,7 @@
-"""Results that came without their Patient, beside a file that has it: the answers to several searches in one folder.
+"""Match records that lack a Patient to a Patient in another file of the same folder.
 
-Two systems may both have a patient 12. So a name counts only where it cannot mean two: the whole address of the
-Patient, which follows from that of the record, or an id that nobody gives by counting. Else a person says whose the
-records are.
+Two systems may both have a patient 12, so only an absolute URL or a random-looking id counts as a match. Otherwise
+the operator must specify the patient.
 """
 
 from __future__ import annotations
@@ -18,27 +17,27 @@ from consilium.ingest.readers.patients import Person
 from consilium.ingest.readers.spool import Spool
 
 RANDOM_CHARS_MIN: Final = 16
-"""Shorter ids may be counted, or made of somebody's initials."""
+"""Shorter ids may be sequential or based on initials."""
 _COUNTED: Final = re.compile(r"[^0-9]*[0-9]*")
 _OF_RECORD: Final = re.compile(r"(?P<base>https?://.+)/[A-Z][A-Za-z]+/[^/]+")
 
 
 class Charted(Protocol):
-    """Records of one patient, and the file that they came in."""
+    """One patient's records and their source file."""
 
     @property
     def path(self) -> Path:
-        """The file."""
+        """The source file."""
         ...
 
     @property
     def chart(self) -> Chart:
-        """Whose they are."""
+        """The records and their patient."""
         ...
 
 
 def name_patients(parts: Sequence[Charted], spool: Spool) -> None:
-    """Give charts without a patient the one of another file of their folder, where that is beyond doubt."""
+    """Give each chart without a Patient the one from its folder, if exactly one matches with certainty."""
     nameless = {id(part.chart): part for part in parts if part.chart.person is None}
     if not nameless:
         return
@@ -60,12 +59,12 @@ def name_patients(parts: Sequence[Charted], spool: Spool) -> None:
 
 
 def _folder(path: Path) -> Path:
-    """Where a file is; an export of several files is named by its folder."""
+    """Return a file's folder. A multi-file export's path is already a folder."""
     return path if path.is_dir() else path.parent
 
 
 def _sure(chart: Chart, spool: Spool) -> Iterable[str]:
-    """The names of the patient that can mean nobody else."""
+    """Yield the globally unique names of a chart's patient."""
     called = chart.called
     if "://" in called or reference_names.is_urn(called):
         yield called

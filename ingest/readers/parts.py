@@ -1,4 +1,4 @@
-"""A patient's chart as bundles: one, or several where it is more than the ledger or the memory takes at once."""
+"""Split a patient's chart into bundles that fit the ledger's and the memory limits."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from consilium.ingest.readers.spool import Kept, Spool
 from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
 
 PART_BYTES_MAX: Final = 64 * 1024**2
-"""So much of a chart is in memory at once."""
+"""The maximum size of one part in memory."""
 NOBODY: Final = b'{"resourceType":"Patient"}'
 
 
 def parts_of(chart: Chart, spool: Spool) -> Iterator[Sequence[int]]:
-    """The places of the records that go together."""
+    """Yield the spool positions of each part's records."""
     part: list[int] = []
     size = 0
     for place in chart.places:
@@ -33,7 +33,7 @@ def parts_of(chart: Chart, spool: Spool) -> Iterator[Sequence[int]]:
 
 
 def digest_of(part: Sequence[int], spool: Spool) -> bytes:
-    """The SHA-256 of the records' bytes: the same whenever the same records come together."""
+    """Return a SHA-256 that identifies a part by its records' bytes."""
     digest = hashlib.sha256()
     for place in part:
         digest.update(hashlib.sha256(spool.get(place).raw).digest())
@@ -41,7 +41,7 @@ def digest_of(part: Sequence[int], spool: Spool) -> bytes:
 
 
 def bundle_of(chart: Chart, part: Sequence[int], spool: Spool, digest: bytes) -> Bundle:
-    """The records of a part, and whose they are."""
+    """Load a part's records as a Bundle, with its Patient."""
     entries = []
     start = 0
     for index, place in enumerate(part):

@@ -1,6 +1,6 @@
-"""The patients of a document, and how its records call them.
+"""Index a document's patients by the references that its records use.
 
-A Patient that has faults is no record, but still says whose the others are, if the faults are not in its numbers.
+An invalid Patient is not imported, but still identifies its records unless its identifiers are invalid.
 """
 
 from __future__ import annotations
@@ -15,34 +15,34 @@ from consilium.ingest.readers.resource_checks import Checked
 from consilium.ingest.validation.problems import PROBLEMS_MAX
 
 _SAME_PERSON: Final = frozenset({"refer", "replaced-by", "replaces", "seealso"})
-"""How a Patient names other resources of the same person: by an older id, or one of another system."""
+"""The `Patient.link` types that point to another resource for the same person."""
 
 
 @dataclass(slots=True)
 class Person:
-    """A Patient of a document: what is known of whose the records are, and by which names these call them."""
+    """A patient in a document, with the names and aliases by which records reference them."""
 
     full_url: str | None
     places: list[int]
-    """Where the resource stands in the spool: several times where it was sent again, never where it is left out."""
+    """The Patient's spool positions: several if it was repeated, and none if it was invalid."""
     names: set[str]
     aliases: set[str] = field(default_factory=set)
     left_out: Mapping[str, Any] | None = None
-    """What a Patient that is left out says of who it is all the same; None where it does not."""
+    """The usable elements of an invalid Patient, or None."""
 
     def may_be(self, other: Person) -> bool:
-        """Whether no number speaks against it that two Patients of the same name are one person."""
+        """Return whether two Patients with the same reference have no conflicting identifiers."""
         ours, theirs = ({name for name in one.names if name.startswith("?")} for one in (self, other))
         return not ours or not theirs or not ours.isdisjoint(theirs)
 
     @property
     def called(self) -> str:
-        """One of its names."""
+        """A reference to the patient, for messages."""
         return next((name for name in sorted(self.names) if not name.startswith("?")), "the patient")
 
 
 def person_of(checked: Checked, place: int | None, called: Iterable[str]) -> Person:
-    """Who a Patient resource is, which is called so; `place` is where it stands, None where it is left out."""
+    """Build a Person from a validated Patient. `place` is its spool position, or None if it is invalid."""
     value = _sound(checked) if checked.faults else checked.value
     numbers = [one for one in value.get("identifier", []) if "value" in one]
     links = [link for link in value.get("link", []) if link.get("type") in _SAME_PERSON]
@@ -57,10 +57,10 @@ def person_of(checked: Checked, place: int | None, called: Iterable[str]) -> Per
 
 
 class Directory:
-    """Finds patients by what records call them."""
+    """Resolves patient references to patient indexes."""
 
     ANYBODY: Final = -1
-    """An identifier that speaks neither for a patient nor against one."""
+    """The result for an identifier whose system no patient uses, so that it neither matches nor conflicts."""
 
     def __init__(self, people: Iterable[Person]) -> None:
         self._people = list(people)
@@ -80,7 +80,7 @@ class Directory:
                     self._by_tail.setdefault(name, set()).add(number)
 
     def find(self, name: str) -> int | None:
-        """The number of the patient; None where nobody is called so, or several are."""
+        """Return the index of the patient with this name, `ANYBODY`, or None unless exactly one matches."""
         found = self._by_name.get(name)
         if not found and "://" in name:
             found = self._by_tail.get(names.tail(name) or "")
@@ -93,8 +93,7 @@ class Directory:
 
 
 def _sound(checked: Checked) -> Mapping[str, Any]:
-    """What a faulty Patient says of who it is, without the elements that have the faults; nothing where its numbers
-    have some, for they decide."""
+    """Return an invalid Patient's valid identifying elements, or nothing if its identifiers are invalid."""
     bad = {
         re.split(r"[.\[]", problem.path.removeprefix("Patient."))[0].lstrip("_") for problem in checked.faults
     }

@@ -1,8 +1,7 @@
-"""What a form of health records provides: it recognises its files, and reads them into FHIR R4 resources.
+"""The interface of an input format's reader, which recognises its files and converts them to FHIR R4.
 
-A form knows nothing of patients, classes or the ledger. Whatever it yields is checked, told apart by patient and sealed
-in the same way, whether it came as FHIR or was made from something older. To add one, write a class with the members of
-`Form` and name it in `ingest/readers/registry.py`:
+Readers only yield resources. Validation, patient matching, classification and encryption are common to all formats.
+To add a format, implement `Form` and list it in `ingest/readers/registry.py`:
 
     class Letters:
         name = "letters"
@@ -11,10 +10,10 @@ in the same way, whether it came as FHIR or was made from something older. To ad
             return content.beginning.startswith("LETTER")
 
         def read(self, content: Content) -> Iterator[Document]:
-            letter = content.whole()
-            yield Document([Resource(made, "line 1"), kept(letter, "text/plain", patient)])
+            original = kept(content.whole(), "text/plain", "line 1", patient, [])
+            yield Document([Resource(converted, "line 1"), original])
 
-Where resources are *made* from something else, the original goes beside them: `original.kept` makes a resource of it.
+A reader that converts its input must also yield the original, using `original.kept`.
 """
 
 from __future__ import annotations
@@ -30,11 +29,13 @@ from consilium.ingest.validation.problems import Problem
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """One resource of FHIR R4 as JSON in UTF-8: the very bytes that came, where they were that.
+    """One FHIR R4 resource as UTF-8 JSON. FHIR JSON input keeps its original bytes.
 
-    `place` says where it stood in the file, for people: `entry[3]`, `line 17`. `full_url` is how other resources of its
-    document may refer to it, besides `Type/id`. `value` is what `read_json` made of the bytes, where the
-    form has that at hand. `condition` is what a transaction asks for beside recording it.
+    Attributes:
+        place: The location in the file, for messages: `entry[3]`, `line 17`.
+        full_url: The URL by which the document's other resources may reference it.
+        value: The parsed JSON, if the reader already has it.
+        condition: The condition of a transaction entry, if any.
     """
 
     raw: bytes = field(repr=False)
@@ -42,16 +43,16 @@ class Resource:
     full_url: str | None = None
     value: Any = field(default=None, repr=False, compare=False)
     checked: Any = field(default=None, repr=False, compare=False)
-    """What `checking.check` found, where the form has asked it."""
+    """The result of `resource_checks.check`, if the reader already ran it."""
     condition: Condition | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """What a sender says of two of its patients: that they are one person (`one`), that they are two after all
-    (`two`), or that records of the other belong to the first (`moved`).
+    """A sender's assertion that two patients are the same (`one`), are different (`two`), or that records `moved`.
 
-    Both are lists of identifiers, as a Patient has them. No chart changes by a claim: a person is told, and decides.
+    `patient` and `other` are lists of FHIR identifiers. Assertions are reported to an operator and never change a
+    chart.
     """
 
     says: Literal["one", "two", "moved"]
@@ -62,12 +63,13 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """What was sent together: references among its resources are resolved, and it may be about several patients.
+    """A group of resources that may reference each other, and may cover several patients.
 
-    `items` may be a generator, and is gone through once. A `Problem` in it is a record that the form could not read: it
-    is left out, or refuses the file, as the user chose. What is wrong with the whole file is raised as `Refused`.
-    `is_part` marks one part of an export of many files, whose references lead to the others in its folder. `remarks`
-    are about what is odd around the records; they are read last, so that a generator can add to them.
+    Attributes:
+        items: Iterated once. A `Problem` is an unreadable record, which is skipped or rejects the file as the user
+            chose. The reader raises `Refused` for a problem with the whole file.
+        is_part: Whether this is part of a multi-file export, with references to other files in its folder.
+        remarks: Warnings. They are read after `items`, so a generator can add to them.
     """
 
     items: Iterable[Resource | Problem]
@@ -77,17 +79,17 @@ class Document:
 
 
 class Form(Protocol):
-    """One form of health records."""
+    """A reader for one input format."""
 
     @property
     def name(self) -> str:
-        """As messages say it: `FHIR XML`."""
+        """The format's name in messages, such as `FHIR XML`."""
         ...
 
     def is_form_of(self, content: Content) -> bool:
-        """Whether the file has this form. It looks at the beginning only, and never raises."""
+        """Return whether a file has this format, judging by its beginning. Never raises."""
         ...
 
     def read(self, content: Content) -> Iterator[Document]:
-        """The documents of a file, one after the other. Raises Refused `bundle.*` where there is no reading it."""
+        """Yield a file's documents. Raises Refused `bundle.*` if the file is unreadable."""
         ...

@@ -1,7 +1,6 @@
-"""One name for one resource, however a reference writes it.
+"""Normalise FHIR references, so that different forms of one reference compare equal.
 
-A reference may say a version, `urn:uuid:` in capitals, or the whole address where the resource says its type and id.
-Ids are taken as they come: some systems' are longer than FHIR allows, or have signs that it does not.
+Ids are not validated, because some systems use longer ids or other characters than FHIR allows.
 """
 
 from __future__ import annotations
@@ -16,18 +15,18 @@ _URN: Final = re.compile(r"urn:(?:uuid|oid):", re.IGNORECASE)
 
 
 def plain(reference: str) -> str:
-    """A reference or fullUrl without version and fragment; a UUID in small letters, as RFC 4122 compares them."""
+    """Remove a reference's version and fragment, and lower-case a URN, as RFC 4122 compares UUIDs."""
     name = reference.partition("#")[0].partition("/_history/")[0]
     return name.lower() if _URN.match(name) else name
 
 
 def is_urn(name: str) -> bool:
-    """Whether a name means something only beside the resource that has it."""
+    """Return whether a name is a `urn:uuid:` or `urn:oid:` reference, which resolves only within its document."""
     return _URN.match(name) is not None
 
 
 def tail(name: str) -> str | None:
-    """`Type/id` of a plain name that ends with it; None where it says no type."""
+    """Return the `Type/id` at the end of a normalised reference, or None."""
     if is_urn(name):
         return None
     found = _RELATIVE.fullmatch(name)
@@ -35,6 +34,6 @@ def tail(name: str) -> str | None:
 
 
 def type_of(relative: str) -> str | None:
-    """The type that a `Type/id` names, if it is one of R4."""
+    """Return the type in a `Type/id`, or None if it is not an R4 resource type."""
     kind = relative.partition("/")[0]
     return kind if kind in resource_types() else None

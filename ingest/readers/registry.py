@@ -1,4 +1,4 @@
-"""The forms of health records that are read, in the order in which they are asked."""
+"""The supported input formats, in the order in which detection tries them."""
 
 from __future__ import annotations
 

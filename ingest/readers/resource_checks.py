@@ -1,7 +1,7 @@
-"""One resource by itself: whether it is R4, whom it is about, and what it refers to.
+"""Validate a single resource, and extract its patient and other references.
 
-*Faults* leave it out, or refuse the file. *Remarks* say what is odd, and change nothing: the record is taken as it
-came. What a resource refers to by `urn:` must be in its document, which only that knows (`charts.py`).
+*Faults* are errors that skip the resource or reject the file. *Remarks* are warnings. `charts.py` checks `urn:`
+references later, once the whole document is known.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ _ABOUT_PATH: Final = re.compile(r"[A-Za-z]+(?:\.contained\[[0-9]+\])?\.[A-Za-z]+
 _CONDITIONAL: Final = re.compile(r"(?P<type>[A-Z][A-Za-z]+)\?(?P<query>.+)")
 _ABSOLUTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
 _INSIDE: Final = re.compile(r"\.(?:resource|outcome)\.")
-"""What a Bundle that is itself a record holds: its references are for who reads that."""
+"""Matches paths inside a Bundle that is stored as a record. Those references are not checked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """A reference whose target must be in the document: where it stands, and what types it may lead to."""
+    """A `urn:` reference that must resolve within the document, with its path and allowed target types."""
 
     path: str
     name: str
@@ -43,8 +43,10 @@ class Open:
 
 @dataclass(slots=True)
 class Checked:
-    """What became of one resource. `about` are the patients that it is about, by plain name or as `system|value` behind
-    a question mark; `links` the plain names of all else that it refers to."""
+    """The result of validating a resource.
+
+    `about` holds its patients, as normalised references or as `?system|value`. `links` holds its other references.
+    """
 
     resource: Resource
     kind: str = ""
@@ -57,25 +59,31 @@ class Checked:
     open: tuple[Open, ...] = ()
 
     def problem(self, code: str, path: str, reason: str) -> Problem:
-        """One more of what is wrong with it."""
+        """Return a Problem located at this resource."""
         return Problem(code, path, reason, full_url=self.resource.full_url, place=self.resource.place)
 
 
 def check(resource: Resource) -> Checked:
-    """Check one resource. Raises Refused `bundle.other_release` where it is of another release of FHIR: then all of its
-    document is, and much in it that looks like R4 would be misread."""
+    """Validate one resource.
+
+    Raises:
+        Refused: `bundle.other_release` if it is from another FHIR release, because the whole document would be
+            misread.
+    """
     if isinstance(resource.checked, Checked):
         return resource.checked
     checked = Checked(resource)
     try:
         value = _value(resource)
     except Refused as refusal:
-        # Only what stands on a line of NDJSON is read here, and its place says which.
+        # Only NDJSON lines are parsed here, and `place` already has the line number.
         checked.faults.append(checked.problem(refusal.code, "", refusal.detail.removeprefix("line 1 ")))
         return checked
     kind = value.get("resourceType") if isinstance(value, dict) else None
     if not isinstance(value, dict) or not isinstance(kind, str):
-        said = "is no JSON object" if not isinstance(value, dict) else "resourceType: it has no resourceType"
+        said = (
+            "is not a JSON object" if not isinstance(value, dict) else "resourceType: it has no resourceType"
+        )
         checked.faults.append(checked.problem("bundle.malformed", "", said))
         return checked
     checked.value, checked.kind = value, kind
@@ -103,7 +111,7 @@ def _value(resource: Resource) -> Any:
 
 
 class _References:
-    """Sorts what a resource refers to."""
+    """Validates a resource's references and sorts them into patients, links and `urn:` references."""
 
     def __init__(self, checked: Checked, found: Findings) -> None:
         self._checked = checked
@@ -153,7 +161,7 @@ class _References:
         relative = reference_names.tail(name)
         if relative is None:
             if not _ABSOLUTE.match(name):
-                told = f"{shown(literal)} is no reference: neither a URL, nor Type/id, nor #id"
+                told = f"{shown(literal)} is not a reference: expected a URL, Type/id or #id"
                 self._checked.remarks.append(self._problem("bundle.invalid_resource", found.path, told))
             self._links[name] = None
             return
@@ -168,12 +176,12 @@ class _References:
             self._links.update(dict.fromkeys((name, relative)))
 
     def _inside(self, found: FoundReference, fragment: str, is_about: bool) -> None:
-        """A contained resource; `#` alone is the one that contains."""
+        """Check a reference to a contained resource. `#` alone means the container."""
         if not fragment:
             return
         held = self._contained.get(fragment)
         if held is None:
-            told = f"#{fragment:.60} is the id of no contained resource"
+            told = f"#{fragment:.60} is not the id of any contained resource"
             self._checked.faults.append(self._problem("bundle.dangling_reference", found.path, told))
             return
         kind = str(held.get("resourceType"))
@@ -191,12 +199,12 @@ class _References:
 
 
 def may_not(kind: str, targets: frozenset[str]) -> str:
-    """Why a reference is wrong that leads to another type than R4 allows there."""
+    """Return the error message for a reference to a disallowed type."""
     return f"may not refer to {'an' if kind[0] in 'AEIO' else 'a'} {kind} (only to: {', '.join(sorted(targets))})"
 
 
 def _identified(identifier: Any) -> Iterator[str]:
-    """Names of whoever has these business identifiers."""
+    """Yield `?system|value` for each business identifier."""
     for one in identifier if isinstance(identifier, list) else [identifier]:
         if isinstance(one, dict) and isinstance(one.get("value"), str):
             yield f"?{one.get('system') or ''}|{one['value']}"

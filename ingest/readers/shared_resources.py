@@ -1,7 +1,7 @@
-"""What several charts need: drugs, practitioners, places, whatever does not say whom it is about.
+"""Distribute shared resources, such as medications and practitioners, to the charts that reference them.
 
-It goes to each patient whose records refer to it, over any number of steps, but never to one where it names another: a
-list of a ward's patients is in nobody's chart.
+References are followed transitively. A resource that names another patient is never added, so a ward's patient list
+goes into no chart.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from consilium.formats.fhir.definitions import types
 from consilium.ingest.validation.references import ABOUT
 
 _OF_HOSPITALS: Final = frozenset({"Device", "Group"})
-"""They may be a patient's, and mostly are not."""
+"""Types that can have a patient but usually do not."""
 
 _Owner = TypeVar("_Owner")
 
 
 class Loose(NamedTuple):
-    """A resource that does not say whom it is about: its place, its type, what it is called and refers to."""
+    """A resource without a patient: its spool position, type, names and references."""
 
     place: int
     kind: str
@@ -28,15 +28,17 @@ class Loose(NamedTuple):
 
 
 def is_somebodys(kind: str) -> bool:
-    """Whether resources of a type are about a patient, also where they do not say so."""
+    """Return whether this resource type always belongs to a patient, even if it references none."""
     return kind not in _OF_HOSPITALS and kind in types() and not ABOUT.isdisjoint(types()[kind].members)
 
 
 def share(
     loose: Sequence[Loose], wanted: Mapping[_Owner, set[str]], told_of: Sequence[frozenset[_Owner]]
 ) -> dict[_Owner, set[int]]:
-    """The numbers of the resources that each owner needs. `wanted` are the names that the owner's records refer to,
-    `told_of` the owners whom each resource itself names."""
+    """Return the indexes of the shared resources that each owner needs.
+
+    `wanted` holds each owner's references, and `told_of` holds the owners that each resource itself references.
+    """
     by_name: dict[str, list[int]] = {}
     for number, one in enumerate(loose):
         for name in one.names:

@@ -1,7 +1,6 @@
-"""Resources on their way from the file to the chart: in memory up to a limit, and in a file without a name beyond it.
+"""Temporary storage for resources during an import: in memory up to a limit, and then in an anonymous file.
 
-A million records are more than a machine wants to hold, and a patient's are found only when the last was read. So each
-is written down once, and who needs it later keeps its place alone: eight bytes.
+Patients can be grouped only after the last resource is read, so callers keep just an 8-byte position for each.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ SPOOL_BYTES: Final = 128 * 1024**2
 
 
 class Kept(NamedTuple):
-    """A checked resource, as `Resource` has it, with its type and id."""
+    """A validated resource in the spool, with its type and id."""
 
     raw: bytes
     place: str
@@ -30,46 +29,49 @@ class Kept(NamedTuple):
 
 _out: Final = msgspec.msgpack.Encoder()
 _in: Final = msgspec.msgpack.Decoder(Kept)
-"""Made here, once: msgspec must not meet a type in two threads at a time."""
+"""Created at import, because msgspec must not process a new type in two threads concurrently."""
 _LENGTH_BYTES: Final = 4
 
 
 class Spool:
-    """See the module. One thread at a time."""
+    """An append-only store of resources, addressed by position. It is not thread-safe."""
 
     def __init__(self, bytes_max: int = SPOOL_BYTES) -> None:
         self._file: IO[bytes] = tempfile.SpooledTemporaryFile(max_size=bytes_max)  # noqa: SIM115 - `close` does
         self._end = 0
 
     def add(self, kept: Kept) -> int:
-        """Write one down. Returns its place. Raises Refused `bundle.oversized` where the disk is full."""
+        """Append a resource and return its position. Raises Refused `bundle.oversized` if the disk is full."""
         encoded = _out.encode(kept)
         place = self._end
         try:
             self._file.seek(place)
             self._file.write(len(encoded).to_bytes(_LENGTH_BYTES, "big") + encoded)
         except OSError as error:
-            told = f"no room for what was read in {tempfile.gettempdir()}: {error.strerror}. TMPDIR names another"
+            told = (
+                f"cannot write temporary data in {tempfile.gettempdir()}: {error.strerror}. Set TMPDIR to "
+                "another folder"
+            )
             raise Refused("bundle.oversized", told) from None
         self._end += _LENGTH_BYTES + len(encoded)
         return place
 
     def get(self, place: int) -> Kept:
-        """What stands at a place."""
+        """Return the resource at a position."""
         self._file.seek(place)
         length = int.from_bytes(self._file.read(_LENGTH_BYTES), "big")
         return _in.decode(self._file.read(length))
 
     @property
     def end(self) -> int:
-        """The place of what is added next."""
+        """The position of the next resource to be added."""
         return self._end
 
     def size(self, place: int) -> int:
-        """How many bytes stand at a place."""
+        """Return the encoded size of the resource at a position."""
         self._file.seek(place)
         return int.from_bytes(self._file.read(_LENGTH_BYTES), "big")
 
     def close(self) -> None:
-        """Forget all."""
+        """Discard the stored resources."""
         self._file.close()

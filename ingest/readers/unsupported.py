@@ -1,4 +1,4 @@
-"""Files that are no FHIR: refused by the name of their form, with the way to get what can be taken."""
+"""Recognise common unsupported file formats, and tell the user how to get an importable one."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 from consilium.ingest.readers.content import WHOLE_BYTES_MAX, Content
 from consilium.ledger.errors import Refused
 
-_FHIR_INSTEAD: Final = "ask the system that wrote it for FHIR R4, as JSON, NDJSON or XML"
+_FHIR_INSTEAD: Final = "export FHIR R4 from the source system, as JSON, NDJSON or XML"
 _CALLED_JSON: Final = re.compile(r"json(?:\.gz)?$", re.IGNORECASE)
 _FOREIGN: Final[tuple[tuple[str, re.Pattern[str], str], ...]] = tuple(
     (name, re.compile(begins, re.DOTALL), way)
@@ -32,13 +32,16 @@ _FOREIGN: Final[tuple[tuple[str, re.Pattern[str], str], ...]] = tuple(
 
 
 _BESIDE: Final = frozenset({"a PDF", "an image"})
-"""What lies beside charts in many exports: letters about them, logos, scans. None of it says whose it is."""
+"""Formats that often accompany an export, such as cover letters and scans, and do not identify a patient."""
 _PAGE: Final = re.compile(r"<!DOCTYPE html|<html", re.IGNORECASE)
 
 
 def foreign(content: Content) -> Refused:
-    """Why a file without a form that is read is refused: `bundle.other_format` where a chart may be in it all the same,
-    `bundle.not_json` where it is called so, else `bundle.not_fhir`."""
+    """Return the error for a file that no reader recognises.
+
+    The code is `bundle.other_format` if it may hold a chart, `bundle.not_json` if it is named as JSON, and
+    otherwise `bundle.not_fhir`.
+    """
     for name, begins, way in _FOREIGN:
         if begins.match(content.beginning):
             code = "bundle.not_fhir" if name in _BESIDE else "bundle.other_format"
@@ -48,8 +51,8 @@ def foreign(content: Content) -> Refused:
         return Refused("bundle.not_fhir", told)
     if _CALLED_JSON.search(content.name) and content.size > WHOLE_BYTES_MAX:
         return Refused(
-            "bundle.oversized", f"{content.size} bytes of no known form; the limit is {WHOLE_BYTES_MAX}"
+            "bundle.oversized", f"{content.size} bytes in an unknown format; the limit is {WHOLE_BYTES_MAX}"
         )
     if _CALLED_JSON.search(content.name):
-        return Refused("bundle.not_json", "line 1 column 1: it begins as no JSON does")
-    return Refused("bundle.not_fhir", "it begins neither as JSON nor as XML of FHIR")
+        return Refused("bundle.not_json", "line 1 column 1: the file does not start like JSON")
+    return Refused("bundle.not_fhir", "it does not start like FHIR JSON or FHIR XML")

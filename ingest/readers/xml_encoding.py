@@ -1,4 +1,4 @@
-"""XML before anything is made of it: in UTF-8, whatever it was written in."""
+"""Convert XML input to UTF-8 before parsing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _DECLARED: Final = re.compile(r"""<\?xml[^>]*?\bencoding\s*=\s*["']([A-Za-z0-9._
 
 
 def xml_text(content: Content) -> bytes:
-    """The document in UTF-8, whatever its declaration says."""
+    """Return an XML document as UTF-8, honouring its declared encoding. Raises Refused `bundle.not_utf8`."""
     declared = _DECLARED.match(content.beginning)
     if (
         content.encoding != "utf-8"
@@ -23,4 +23,6 @@ def xml_text(content: Content) -> bytes:
     try:
         return content.whole().decode(declared[1]).encode()
     except (UnicodeError, LookupError):
-        raise Refused("bundle.not_utf8", f"the file says that it is {declared[1]}, and is not") from None
+        raise Refused(
+            "bundle.not_utf8", f"the file declares the encoding {declared[1]}, but cannot be decoded with it"
+        ) from None

@@ -1,8 +1,7 @@
-"""Required bindings: elements whose codes R4 fixes, and what counts as one of them.
+"""Validate coded values against FHIR R4's required bindings.
 
-A `code` must be one of the value set's codes. A CodeableConcept must have at least one coding from the value set,
-with its system: text alone is not from the value set. An element without any coding that carries an extension says
-with it why the code is absent (data-absent-reason), and passes.
+A `code` must be in the value set. A CodeableConcept needs a coding with a system and code from it; text alone is
+not enough. A concept with no coding but an extension, such as data-absent-reason, passes.
 
 Source: FHIR R4 terminologies.html#required.
 """
@@ -19,14 +18,11 @@ CODES_SHOWN_MAX: Final = 12
 
 
 def unbound(value: Any, type_name: str, value_set: ValueSet) -> str | None:
-    """None if the value keeps the binding, else the reason why it does not.
-
-    `type_name` is the element's type; a type that carries no codes keeps every binding.
-    """
+    """Return why a value violates a binding, or None if it conforms. Types without codes always conform."""
     if type_name in ("code", "string", "uri"):
         if value in value_set.codes:
             return None
-        return f"{shown(value)} is no code of {value_set.name}{_listed(value_set)}"
+        return f"{shown(value)} is not a code of {value_set.name}{_listed(value_set)}"
     if type_name == "CodeableConcept":
         codings = value.get("coding")
         if not isinstance(codings, list):
@@ -37,12 +33,12 @@ def unbound(value: Any, type_name: str, value_set: ValueSet) -> str | None:
             return None
         return f"has no coding from {value_set.name}{_listed(value_set)} with its system"
     if type_name == "Coding" and not _is_bound(value, value_set):
-        return f"is no coding from {value_set.name}{_listed(value_set)} with its system"
+        return f"is not a coding from {value_set.name}{_listed(value_set)} with its system"
     return None
 
 
 def has_code_of(value: Any, type_name: str, value_set: ValueSet) -> bool:
-    """Whether a value that does not keep the binding has one of its codes all the same, under another system."""
+    """Return whether a value has one of the value set's codes, ignoring its system."""
     codings = value.get("coding") if type_name == "CodeableConcept" else [value]
     return isinstance(codings, list) and any(
         isinstance(coding, Mapping)

@@ -1,11 +1,10 @@
-"""A FHIR R4 transaction bundle, from bytes to entries that can be sealed: everything is checked before any is returned.
+"""Validate a FHIR R4 transaction Bundle and return its entries with their original bytes.
 
-The order is that of growing trust: size, UTF-8, depth, JSON, envelope (transaction rules), every resource, one
-patient, references. Each stage refuses with all that it found; a later stage never sees what an earlier one refused.
-An entry keeps the *original bytes* of its resource, for these are what is sealed and what a reader gets back.
+The stages are size, UTF-8, depth, JSON, transaction rules, resources, single patient and references. Each reports
+all its problems, and a failure stops the later stages.
 
-Everything here is a pure function of its input but `read_bundle_file`. It is heavy work (a bundle of 1,145 entries
-takes most of a second): run it in a process of its own or in a thread, never on the event loop. The results pickle.
+Apart from `read_bundle_file`, the functions are pure and their results can be pickled. They are CPU-heavy (1,145
+entries take nearly a second), so run them off the event loop.
 
 Sources: FHIR R4 bundle.html, http.html#transaction, json.html.
 """
@@ -43,13 +42,13 @@ RESOURCE_BYTES_MAX: Final = 16 * 1024 * 1024
 BEGINNING_BYTES: Final = 64
 
 _NO_RECORDS: Final = frozenset({"Bundle", "Parameters"})
-"""Resources that hold others, perhaps other patients': what is sealed as one record must be one."""
+"""These types can hold other patients' resources, so they cannot be stored as one record."""
 _REST_URL: Final = re.compile(r"https?://.+/(?P<type>[A-Z][A-Za-z]+)/(?P<id>[A-Za-z0-9.-]{1,64})")
 
 
 @dataclass(frozen=True, slots=True)
 class BundleLimits:
-    """What one bundle may cost; each is refused with `bundle.oversized` or `bundle.too_deep`."""
+    """The limits for one bundle. Exceeding one raises `bundle.oversized` or `bundle.too_deep`."""
 
     bytes_max: int = BUNDLE_BYTES_MAX
     entries_max: int = BUNDLE_ENTRIES_MAX
@@ -63,8 +62,9 @@ LIMITS: Final = BundleLimits()
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One resource of a bundle. `raw` are its original bytes, `span` where they stood in the input; `condition` is what
-    a transaction asks for beside recording it, `record` the id (16 bytes) that the ledger is to know it by."""
+    """One resource of a bundle: its original bytes (`raw`), their position (`span`), and an optional ledger id
+    (`record`).
+    """
 
     index: int
     full_url: str | None
@@ -78,8 +78,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """Valid records about one patient. `beside` says who that is where none of the entries does: the Patient came in
-    another file, or could not be taken."""
+    """One patient's validated records. `beside` holds the Patient if it is not among the entries."""
 
     entries: tuple[Entry, ...]
     patient_index: int
@@ -89,21 +88,21 @@ class Bundle:
 
     @property
     def patient(self) -> Entry:
-        """The entry of the Patient."""
+        """The Patient's entry."""
         return self.beside or self.entries[self.patient_index]
 
 
 def read_bundle_file(path: str | os.PathLike[str], limits: BundleLimits = LIMITS) -> bytes:
-    """The bytes of a bundle's file; its size is looked at before anything is read.
+    """Read a bundle file, checking its size first.
 
-    Raises Refused: `bundle.unreadable` (no such file, no regular file, no permission), `bundle.oversized`,
-    `bundle.empty`.
+    Raises:
+        Refused: `bundle.unreadable`, `bundle.oversized` or `bundle.empty`.
     """
     name = os.fspath(path)
     try:
         status = os.stat(name)
         if not stat.S_ISREG(status.st_mode):
-            raise Refused("bundle.unreadable", f"{name} is no regular file")
+            raise Refused("bundle.unreadable", f"{name} is not a regular file")
         if status.st_size > limits.bytes_max:
             raise _oversized(name, status.st_size, limits.bytes_max)
         with Path(name).open("rb") as file:
@@ -124,10 +123,11 @@ def _oversized(what: str, size: int, limit: int) -> Refused:
 
 
 def parse_bundle(raw: bytes, limits: BundleLimits = LIMITS) -> Bundle:
-    """Check a whole FHIR R4 transaction bundle and return its entries.
+    """Validate a FHIR R4 transaction Bundle and return its entries.
 
-    Raises Refused with a `bundle.*` code; faults inside the bundle as `BundleRefused`, which lists the entry, path
-    and reason of each.
+    Raises:
+        Refused: `bundle.*`. Problems inside the bundle raise `BundleRefused`, which lists each entry, path and
+            reason.
     """
     if len(raw) > limits.bytes_max:
         raise _oversized("the bundle", len(raw), limits.bytes_max)
@@ -147,11 +147,10 @@ def parse_bundle(raw: bytes, limits: BundleLimits = LIMITS) -> Bundle:
 
 
 def patient_key(patient: Mapping[str, Any], full_url: str | None, document: bytes) -> PatientKey:
-    """The key of a valid Patient resource: the same in every bundle that carries the same record number.
+    """Return a valid Patient's key, which is the same in every bundle with the same medical record number.
 
-    Where nothing in the resource counts as one (`ingest/validation/patient_identifiers.py` says what does), it is
-    the document's own key: two bundles are then never taken for one person's. `document` is the SHA-256 of the
-    bundle.
+    Without such a number, the key derives from `document`, the bundle's SHA-256, so two bundles never match by
+    accident.
     """
     said = says_who(patient, full_url)
     released = released_key(patient, full_url)
@@ -161,9 +160,9 @@ def patient_key(patient: Mapping[str, Any], full_url: str | None, document: byte
 
 
 def _envelope(value: Any, limits: BundleLimits) -> list[dict[str, Any]]:
-    """The items of the entry list of what must be a transaction bundle, valid but for the resources in it."""
+    """Validate a transaction Bundle's own elements, and return its entries."""
     if not isinstance(value, dict):
-        raise Refused("bundle.not_bundle", "the document is no JSON object")
+        raise Refused("bundle.not_bundle", "the document is not a JSON object")
     kind = value.get("resourceType")
     if kind != "Bundle":
         said = f"its resourceType is {shown(kind)}" if kind is not None else "it has no resourceType"
@@ -180,11 +179,11 @@ def _envelope(value: Any, limits: BundleLimits) -> list[dict[str, Any]]:
         bare = [_without_resource(item) for item in items]
         faults = check_element({**value, "entry": bare} if "entry" in value else value, "Bundle").faults
     else:
-        faults = [("Bundle.entry", "is no list")]
+        faults = [("Bundle.entry", "is not a list")]
     if faults:
         raise refuse([Problem("bundle.malformed", path, reason) for path, reason in faults])
     if "total" in value:
-        raise refuse([Problem("bundle.malformed", "Bundle.total", "is not for transactions (bdl-1)")])
+        raise refuse([Problem("bundle.malformed", "Bundle.total", "is not allowed in a transaction (bdl-1)")])
     checked: list[dict[str, Any]] = items
     return checked
 
@@ -192,7 +191,7 @@ def _envelope(value: Any, limits: BundleLimits) -> list[dict[str, Any]]:
 def _without_resource(item: Any) -> Any:
     if not isinstance(item, dict):
         return item
-    # what remains is never empty: an entry that has only a resource lacks its request, which is said later
+    # Never return an empty object. A missing request is reported later with a clearer message.
     return {name: part for name, part in item.items() if name != "resource"} or {"id": "bare"}
 
 
@@ -223,17 +222,17 @@ def _entries(
 
 
 def _place(original: bytes, raw: bytes, after: int) -> int:
-    """Where a resource stands in `raw`, of which everything up to `after` is known.
+    """Return a resource's offset in `raw`, searching from `after`.
 
-    The first match is the resource itself: in a valid bundle no other stands before it, and strings escape quotes.
-    To look for its beginning first is much quicker than to look for all of it.
+    The first match is correct, because quotes inside strings are escaped. Searching for a prefix first is much
+    faster.
     """
     start = raw.index(original[:BEGINNING_BYTES], after)
     return start if raw.startswith(original, start) else raw.index(original, start)
 
 
 def _entry_fault(item: Mapping[str, Any], seen: Mapping[str, int]) -> str | None:
-    """Which transaction rule an entry breaks, if any. `seen` are the fullUrls before it, with their entries."""
+    """Return the transaction rule that an entry breaks, or None. `seen` maps earlier fullUrls to their indexes."""
     request, resource, full_url = item.get("request"), item.get("resource"), item.get("fullUrl")
     if request is None:
         return "has no request, which every entry of a transaction needs (bdl-3)"
@@ -241,7 +240,7 @@ def _entry_fault(item: Mapping[str, Any], seen: Mapping[str, int]) -> str | None
         return "has a response or search, which a transaction does not have (bdl-2, bdl-4)"
     method, url = request.get("method"), request.get("url")
     if method not in ("POST", "PUT"):
-        return f"asks for {shown(method)}: this importer records resources, by POST or PUT, and does nothing else"
+        return f"asks for {shown(method)}: the importer supports only POST and PUT"
     if not isinstance(resource, dict):
         return "has no resource to record"
     try:
@@ -250,12 +249,12 @@ def _entry_fault(item: Mapping[str, Any], seen: Mapping[str, int]) -> str | None
         return str(error)
     kind = resource.get("resourceType")
     if not isinstance(kind, str) or kind not in resource_types():
-        said = "it has no resourceType" if kind is None else f"{shown(kind)} is no resource of FHIR R4"
+        said = "it has no resourceType" if kind is None else f"{shown(kind)} is not a resource of FHIR R4"
         return f"resource.resourceType: {said}"
     if kind in _NO_RECORDS:
         return f"holds a {kind}, which has resources inside: import these as entries of the bundle"
     if not isinstance(resource.get("id", ""), str):
-        return f"{kind}.id: is no JSON string"
+        return f"{kind}.id: is not a JSON string"
     if full_url is not None and full_url in seen:
         return f"has the fullUrl of entry[{seen[full_url]}] again (bdl-7)"
     return _url_fault(method, str(url), kind, resource.get("id"), full_url)
@@ -304,7 +303,7 @@ def _one_patient(nodes: Sequence[Node]) -> Node:
                 Problem(
                     "bundle.several_patients",
                     "Patient",
-                    f"is a second patient beside entry[{first}]",
+                    f"is a second patient in addition to entry[{first}]",
                     node.index,
                     node.full_url,
                 )

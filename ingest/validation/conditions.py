@@ -1,7 +1,7 @@
-"""What an entry of a transaction asks for beside its resource: an update, or to record it only if something holds.
+"""Parse the conditions of transaction entries: conditional create, conditional update and version checks.
 
-FHIR's searches say much; here an entry is found by an identifier alone: `identifier=system|value`. Another condition is
-refused when the file is read: to ignore it would record what its sender did not want.
+Only searches by `identifier=system|value` are supported. Other conditions are rejected, because ignoring them would
+record data against the sender's intent.
 
 Source: FHIR R4 http.html#ccreate, #cupdate and #versionaware.
 """
@@ -17,9 +17,15 @@ _VERSION: Final = re.compile(r'(?:W/)?"(?P<version>[A-Za-z0-9.-]{1,64})"')
 
 
 class Condition(NamedTuple):
-    """What an entry asks for. `unless` is the identifier (`system|value`) of what must not be recorded yet, `instead`
-    that of what it updates, `version` the `meta.versionId` that this must have. `is_update`: by PUT. `record` is the
-    ledger's id (16 bytes) of the record that it updates, where a sender knows that."""
+    """The conditions of a transaction entry.
+
+    Attributes:
+        is_update: Whether the method is PUT.
+        unless: Skip the entry if a record with this identifier (`system|value`) exists.
+        instead: Update the record with this identifier.
+        version: The `meta.versionId` that the updated record must have.
+        record: The ledger id (16 bytes) of the record to update, if the sender knows it.
+    """
 
     is_update: bool = False
     unless: str = ""
@@ -29,29 +35,28 @@ class Condition(NamedTuple):
 
     @property
     def needs_journal(self) -> bool:
-        """Whether only who knows what was recorded before can do as it asks."""
+        """Whether checking the condition requires the import journal."""
         return bool(self.unless or self.instead or self.version or self.record)
 
 
 def condition_of(request: Any) -> Condition | None:
-    """What an entry's `request` asks for; None where that is only to record it. Raises ValueError with the reason,
-    where an import cannot do it."""
+    """Parse an entry's `request`, returning None for a plain create. Raises ValueError if it is unsupported."""
     if not isinstance(request, Mapping):
         return None
     for name in ("ifNoneMatch", "ifModifiedSince"):
         if name in request:
-            raise ValueError(f"request.{name} is for reading: leave it out")
+            raise ValueError(f"request.{name} applies only to reads: remove it")
     is_update = request.get("method") == "PUT"
     _, is_search, query = str(request.get("url", "")).partition("?")
     unless = version = ""
     if "ifNoneExist" in request:
         if is_update:
-            raise ValueError("request.ifNoneExist is for POST")
+            raise ValueError("request.ifNoneExist applies only to POST")
         unless = _identifier(str(request["ifNoneExist"]).partition("?")[2] or str(request["ifNoneExist"]))
     if "ifMatch" in request:
         found = _VERSION.fullmatch(str(request["ifMatch"]))
         if not is_update or found is None:
-            raise ValueError('request.ifMatch is for PUT, and names a version, as in W/"3"')
+            raise ValueError('request.ifMatch applies only to PUT, and must name a version, as in W/"3"')
         version = found["version"]
     instead = _identifier(query) if is_update and is_search else ""
     found_any = is_update or unless
@@ -62,5 +67,5 @@ def _identifier(query: str) -> str:
     asked = parse_qsl(query, keep_blank_values=True)
     if len(asked) != 1 or asked[0][0] != "identifier" or not asked[0][1].strip("|"):
         by = ", ".join(f"{name:.40}" for name, _ in asked[:3])
-        raise ValueError(f"asks for a search by {by or 'nothing'}: only identifier=system|value is done here")
+        raise ValueError(f"asks for a search by {by or 'nothing'}: only identifier=system|value is supported")
     return asked[0][1]

@@ -1,12 +1,10 @@
-"""Birth date, sex and name of a patient, as marks that can be compared and not read.
+"""Hash a patient's birth date, sex and names so that they can be compared without being stored.
 
-A number can be mistyped, given anew or borrowed; then these three tell that it is another person. Of each only a hash
-is kept, under a salt that no two accounts share. Whoever has the hashes and the salt can still try all birth dates and
-common names, so they stay where the keys of patients stay: with the institution.
+The comparison detects a mistyped, reassigned or borrowed record number. Each account has its own salt. The hashes
+can still be brute-forced, so they never leave the institution.
 
-People write the same name in many ways. Its order, capitals, accents, titles, missing middle names and initials make no
-difference; nor does a date that is known to the year only. Another family name does, and so does "Baby Girl": that is
-for a person to judge.
+Names match regardless of order, case, accents, titles, omitted middle names and initials, and partial dates match
+full ones. A different family name, or "Baby Girl", counts as a difference for an operator to review.
 """
 
 from __future__ import annotations
@@ -27,11 +25,11 @@ BIRTH_DATE, SEX, NAME = "Patient.birthDate", "Patient.gender", "Patient.name"
 SALT_BYTES: Final = 16
 MARK_BYTES: Final = 8
 NAMES_MAX: Final = 16
-"""Of one patient: names beyond these are not looked at."""
+"""The maximum number of names compared per patient."""
 WORDS_MAX: Final = 12
 
 _NO_BIRTH_YEAR: Final = 1900
-"""This year and earlier ones stand in charts of people whose birth date nobody knows."""
+"""Birth years up to this one are placeholders for an unknown date."""
 _SEXES: Final = frozenset({"female", "male", "other"})
 _SPELLINGS: Final = (
     ("ø", "o"),
@@ -44,7 +42,7 @@ _SPELLINGS: Final = (
     ("ı", "i"),
 )
 _VOWELS: Final = re.compile(r"(?<=[aou])e|(?<=a)a")
-"""Müller is written Mueller, and Muller: without the second letter all are alike."""
+"""Removes the second vowel of transliterations, so that Müller, Mueller and Muller match."""
 _TITLES: Final = frozenset(
     {
         *(
@@ -75,7 +73,7 @@ _NO_NAMES: Final = frozenset(
 
 
 class Word(msgspec.Struct, frozen=True, array_like=True):
-    """One word of a name: its mark, that of its first letter, and whether it is no more than that."""
+    """One word of a name: its hash, the hash of its initial, and whether it is only an initial."""
 
     whole: bytes
     initial: bytes
@@ -83,14 +81,14 @@ class Word(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Name(msgspec.Struct, frozen=True, array_like=True):
-    """A name: its words, and marks of all of them as one: Mary Ann is Maryann."""
+    """A name: its words, and hashes of their concatenation, so that Mary Ann matches Maryann."""
 
     words: tuple[Word, ...]
     joined: tuple[bytes, ...]
 
 
 class Traits(msgspec.Struct, frozen=True, array_like=True):
-    """What is known of a person. `born` are marks of the year, the month and the day, as far as they are known."""
+    """A patient's hashed demographics. `born` has a hash for each known precision: year, month and day."""
 
     salt: bytes
     born: tuple[bytes, ...] = ()
@@ -99,7 +97,7 @@ class Traits(msgspec.Struct, frozen=True, array_like=True):
 
 
 def read_traits(patient: Mapping[str, Any], salt: bytes) -> Traits:
-    """The traits that a valid Patient resource tells."""
+    """Hash a valid Patient resource's demographics with `salt`."""
     parts = str(patient.get("birthDate", "")).split("-")
     if not parts[0] or int(parts[0]) <= _NO_BIRTH_YEAR:
         parts = []
@@ -109,7 +107,7 @@ def read_traits(patient: Mapping[str, Any], salt: bytes) -> Traits:
 
 
 def differences(known: Traits, told: Traits) -> tuple[str, ...]:
-    """Which elements of a person differ; what either does not know is no difference. Both have one salt."""
+    """Return the elements that conflict, ignoring unknown values. Both arguments must use the same salt."""
     found = []
     if any(one != other for one, other in zip(known.born, told.born, strict=False)):
         found.append(BIRTH_DATE)
@@ -121,20 +119,20 @@ def differences(known: Traits, told: Traits) -> tuple[str, ...]:
 
 
 def agree(known: Traits, told: Traits) -> bool:
-    """Whether it is known to be the same name and the same day of birth, and nothing differs."""
+    """Return whether name and full birth date are both known and match, and nothing conflicts."""
     days = len(known.born) == len(told.born) == 3
     return days and bool(known.names and told.names) and not differences(known, told)
 
 
 def something_agrees(known: Traits, told: Traits) -> bool:
-    """Whether name or day of birth are known to be the same, whatever else differs."""
+    """Return whether the name or the full birth date matches, regardless of conflicts."""
     return (len(known.born) == 3 and known.born == told.born) or (
         bool(known.names and told.names) and _share_a_name(known, told)
     )
 
 
 def joined(known: Traits, told: Traits) -> Traits:
-    """What is known of a person of whom both are told. Where they differ, both names count, and the later rest."""
+    """Merge two sets of demographics. Both sets of names are kept, and `told` wins other conflicts."""
     names = [*known.names]
     for name in told.names:
         if not any(_covers(other, name) for other in names):
@@ -145,22 +143,22 @@ def joined(known: Traits, told: Traits) -> Traits:
 
 
 def encode(traits: Traits) -> bytes:
-    """The bytes that `decode` reads."""
+    """Encode demographics as MessagePack."""
     return msgspec.msgpack.encode(traits)
 
 
 def decode(raw: bytes) -> Traits:
-    """Read what `encode` wrote. Raises Refused `records.journal_unusable`."""
+    """Decode stored demographics. Raises Refused `records.journal_unusable`."""
     try:
         with codec.reading_types:
             return msgspec.msgpack.decode(raw, type=Traits)
     except msgspec.DecodeError as error:
-        raise Refused("records.journal_unusable", f"what it knows of a person: {error}") from None
+        raise Refused("records.journal_unusable", f"the stored demographics are damaged: {error}") from None
 
 
 def _names(patient: Mapping[str, Any], salt: bytes) -> tuple[Name, ...]:
     told: Sequence[Mapping[str, Any]] = patient.get("name", [])
-    # A name by which somebody is called says little beside a whole one: half the town is called Jo.
+    # Ignore nicknames if a full name exists, because they match too many people.
     whole = [one for one in told if one.get("family") or one.get("text")] or told
     found: dict[Name, None] = {}
     for one in whole[:NAMES_MAX]:
@@ -209,7 +207,7 @@ def _share_a_name(known: Traits, told: Traits) -> bool:
 
 
 def _covers(whole: Name, part: Name) -> bool:
-    """Whether each word of `part` is one of `whole`, or the initial of one, or one is its initial."""
+    """Return whether each word of `part` matches a word of `whole`, in full or by initial."""
     left = list(whole.words)
     for word in sorted(part.words, key=lambda one: one.single):
         match = next((one for one in left if one.whole == word.whole), None) or next(

@@ -1,12 +1,11 @@
-"""Whose record it is, as far as a Patient resource says: the record numbers that name one person, and no others.
+"""Extract the medical record numbers that uniquely identify a patient.
 
-A wrong answer merges two charts, and one consent then opens both. So an identifier counts only where its institution
-says that its system is one of record numbers; until it has said so, where the identifier itself does: by its type, and
-with a system. A number that a family shares (an insurer's card), one that stands for "we do not know" (999-99-9999),
-an identifier without a system, and the resource's id or fullUrl name nobody.
+A false match merges two charts, and one consent then opens both. An identifier therefore counts only if the
+institution has configured its system or, without such configuration, if it has a system and is typed as a record
+number. Shared numbers (insurance cards), placeholders (999-99-9999), resource ids and fullUrls never count.
 
-The released program (499cb9f) took any of these. The key that it made is still told, so that what it opened is found:
-as good as any where it came from a number that counts, else as a question to somebody who knows the person.
+Release 499cb9f accepted any of these. Its keys are still computed to find its accounts, but a match on an
+unreliable one needs confirmation.
 
 Sources: FHIR R4 datatypes.html#Identifier; HL7 v2-0203.
 """
@@ -22,10 +21,9 @@ from typing import Any, Final, NewType
 from consilium.ledger.crypto import Tag
 
 PatientKey = NewType("PatientKey", str)
-"""64 hexadecimal characters: which patient of this institution a file is about.
+"""The institution's local key for a patient, as 64 hexadecimal characters.
 
-An institution keeps a map from this key to the patient's identity on the ledger. The key is a hash of an identifier
-that can be guessed, so it names the patient to whoever tries all identifiers: it never leaves the institution.
+It is a hash of a guessable identifier and can be brute-forced, so it never leaves the institution.
 """
 
 _PATIENT_TAG: Final = Tag("consilium/gateway-patient/1")
@@ -35,7 +33,7 @@ _SYSTEM_TAG: Final = Tag("consilium/gateway-number-system/1")
 SYSTEM_CHARS: Final = 16
 _MEDICAL_RECORD: Final = "MR"
 _INTERNAL: Final = "PI"
-"""An institution's own identifier of a patient: some record number, some key of a database. Its words decide."""
+"""The "patient internal identifier" type, which may be a record number or a database key. Its text decides."""
 _FORMER_USE, _PASSING_USE = "old", "temp"
 _TYPE_SYSTEMS: Final = frozenset(
     {
@@ -49,7 +47,7 @@ _TYPE_SYSTEMS: Final = frozenset(
         "hl70203",
     }
 )
-"""How the system of the type's code is written; `numbering` makes them alike. Many leave it out."""
+"""The accepted systems of an identifier's type code, normalised by `numbering`. Many senders omit it."""
 _TYPE_WORDS: Final = frozenset(
     {
         *("mr", "mrnumber", "medicalrecord", "medicalrecordnumber", "medicalrecordno", "medicalrecordnr"),
@@ -64,12 +62,12 @@ _TYPE_WORDS: Final = frozenset(
         *("patientnummer", "dossiernummer", "patientdossiernummer"),
     }
 )
-"""What a type says in words where it means a record number, as letters alone. A word "MRN" among others says it too."""
+"""The type texts that mean a record number, reduced to letters. Any text with the word "MRN" also counts."""
 _OTHERS_WORDS: Final = re.compile(
     r"mother|matern|mutter|\bmere\b|\bmadre\b|\bmae\b|moeder|father|parent|\bvater\b|famil|household|guarantor|sponsor"
     r"|insur|subscriber|policy|temporary"
 )
-"""A newborn's chart carries the mother's number, typed as what it is: a record number."""
+"""Matches texts that mark another person's number. A newborn's chart may carry the mother's record number."""
 
 _NOBODY_WORDS: Final = frozenset(
     {
@@ -126,7 +124,7 @@ _NOBODY_WORDS: Final = frozenset(
     }
 )
 _KNOWN_DUMMIES: Final = frozenset({"078051120", "219099999", "457555462"})
-"""Numbers that advertisements made famous: many people gave them as their own."""
+"""Numbers that appeared in advertisements, and that many people have given as their own."""
 _RISING, _FALLING = "01234567890", "9876543210"
 _REPEATED_MIN: Final = 3
 _SEQUENCE_MIN: Final = 4
@@ -137,7 +135,7 @@ _DASHES: Final = re.compile(r"[\u2010-\u2015\u2212\u00ad]")
 
 @dataclass(frozen=True, slots=True)
 class RecordNumber:
-    """A number that names one person. `system` is a mark of who gives such numbers, not the system itself."""
+    """A unique record number's patient key, and a hash of its identifier system."""
 
     key: PatientKey
     system: str
@@ -145,10 +143,10 @@ class RecordNumber:
 
 @dataclass(frozen=True, slots=True)
 class ReleasedKey:
-    """A key by which 499cb9f may have known the patient, made from something that does not count.
+    """A legacy key that release 499cb9f may have derived from an unreliable identifier.
 
-    `trusted` says that it is a record number nevertheless, though not of a system that the institution names; `nobody`
-    that many have it, such as a placeholder.
+    `trusted` means that it is a record number in an unconfigured system. `nobody` means that many patients share
+    it.
     """
 
     key: PatientKey
@@ -158,10 +156,7 @@ class ReleasedKey:
 
 @dataclass(frozen=True, slots=True)
 class Said:
-    """What a Patient resource says of whose it is.
-
-    `numbers` are what counts, `former` what counted once, `released` the rest, from which 499cb9f made keys too.
-    """
+    """A Patient's keys: current record `numbers`, `former` ones, and legacy keys of release 499cb9f (`released`)."""
 
     numbers: tuple[RecordNumber, ...] = ()
     former: tuple[RecordNumber, ...] = ()
@@ -169,17 +164,17 @@ class Said:
 
     @property
     def all(self) -> tuple[RecordNumber, ...]:
-        """The numbers, and those that counted once."""
+        """The current and former record numbers."""
         return (*self.numbers, *self.former)
 
     @property
     def keys(self) -> tuple[PatientKey, ...]:
-        """The keys of all numbers, the best first."""
+        """The keys of all record numbers, best first."""
         return tuple(number.key for number in self.all)
 
 
 def says_who(patient: Mapping[str, Any], full_url: str | None = None, systems: Iterable[str] = ()) -> Said:
-    """Read a valid Patient resource. `systems` are those of the institution's record numbers, where it names them."""
+    """Extract a valid Patient's keys. `systems` are the institution's configured record number systems, if any."""
     named = frozenset(filter(None, map(numbering, systems)))
     counted = [one for one in patient.get("identifier", []) if _counts(one, named)]
     numbers: list[dict[PatientKey, RecordNumber]] = [{}, {}]
@@ -187,7 +182,7 @@ def says_who(patient: Mapping[str, Any], full_url: str | None = None, systems: I
         system = numbering(one["system"])
         mark = _SYSTEM_TAG.digest(system.encode()).hex()[:SYSTEM_CHARS]
         found = numbers[one.get("use") == _FORMER_USE]
-        # As all write it, and as it is written here: under that key the released program opened the account.
+        # Use both the normalised key and the literal one, which release 499cb9f used.
         for key in (
             _key("identifier", system, normalise_number(one["value"])),
             released_key({"identifier": [one]}),
@@ -202,14 +197,14 @@ def says_who(patient: Mapping[str, Any], full_url: str | None = None, systems: I
         )
         for one in others
     ]
-    # The address of a resource was a key where there was no identifier; of a chart that has one it says little.
+    # The resource id was the legacy key only for patients without identifiers, so it is weak evidence otherwise.
     address = ReleasedKey(released_key({"id": patient.get("id")}, full_url), nobody=bool(counted or others))
     current, former = (tuple(found.values()) for found in numbers)
     return Said(current, former, (*released, address))
 
 
 def released_key(patient: Mapping[str, Any], full_url: str | None = None) -> PatientKey:
-    """The key that the released program gave a Patient. It finds what was stored then, and opens nothing else."""
+    """Return the key that release 499cb9f gave a Patient, for finding the accounts that it created."""
     chosen = _chosen_by_released(patient)
     if chosen is None:
         return _key("resource", patient.get("id") or full_url or "")
@@ -217,18 +212,18 @@ def released_key(patient: Mapping[str, Any], full_url: str | None = None) -> Pat
 
 
 def document_key(document: bytes) -> PatientKey:
-    """The key of a patient whom nothing names: of the document that the patient came with, by its SHA-256."""
+    """Return the key of a patient without a record number, derived from their document's SHA-256."""
     return PatientKey(_DOCUMENT_TAG.digest(document).hex())
 
 
 def numbering(system: str) -> str:
-    """A system of identifiers as all write it alike: `urn:oid:` or not, http or https, any case, a slash at the end."""
+    """Normalise an identifier system, ignoring case, the URL or OID prefix, and a trailing slash."""
     plain = "".join(unicodedata.normalize("NFKC", system).split()).casefold()
     return re.sub(r"^(?:urn:oid:|oid:|https?://)", "", plain).rstrip("/")
 
 
 def names_nobody(value: str) -> bool:
-    """Whether a number is what people type where there is none: 000…, 999-99-9999, 123456789, "unknown"."""
+    """Return whether a number is a placeholder, such as 000…, 999-99-9999, 123456789 or "unknown"."""
     plain = _letters(value)
     digits = _NUMBER_PREFIX.sub("", plain)
     if plain in _NOBODY_WORDS or digits in _KNOWN_DUMMIES or _ZEROS.fullmatch(plain):
@@ -264,10 +259,9 @@ def _counts(identifier: Mapping[str, Any], named: frozenset[str]) -> bool:
 
 
 def _chosen_by_released(patient: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """The identifier by which the released program knew a patient.
+    """Return the identifier that release 499cb9f chose for a patient.
 
-    The medical record number counted first, then any other identifier with a system, then one without; old and
-    temporary ones last; among equals the smallest.
+    It preferred current identifiers, then record numbers, then those with a system, and broke ties by sort order.
     """
 
     def rank(identifier: Mapping[str, Any]) -> tuple[int, int, str, str]:
@@ -283,12 +277,12 @@ def _chosen_by_released(patient: Mapping[str, Any]) -> Mapping[str, Any] | None:
 
 
 def normalise_number(value: str) -> str:
-    """A number as all write it alike: without spaces, in capitals. Signs and leading zeros tell numbers apart."""
+    """Remove whitespace from a number and upper-case it. Punctuation and leading zeros remain significant."""
     return _DASHES.sub("-", "".join(unicodedata.normalize("NFKC", value).split())).upper()
 
 
 def folded(text: str) -> str:
-    """Text without accents and capitals."""
+    """Return text in lower case, without accents."""
     return "".join(
         one for one in unicodedata.normalize("NFKD", text.casefold()) if not unicodedata.combining(one)
     )

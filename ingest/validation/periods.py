@@ -1,10 +1,7 @@
-"""FHIR's dates and periods as half-open intervals of milliseconds.
+"""Convert FHIR dates and periods to half-open intervals in milliseconds.
 
-A date of FHIR may be a year, a month, a day, or an instant with an offset: it stands for all of that time. So a date
-that ends a period means the end of that day, in a stated zone, and the interval's end is the first instant after it.
-
-Systems that must write something write `9999-12-31` for *without end* and `0001-01-01` for *since ever*. So a period
-that ends in the year 9999 has no end, and one that starts in the year 1 no start, whatever the zone.
+A partial date covers its whole span, so an end date includes that day in the given zone. An end in the year 9999 or
+a start in the year 1 is treated as unbounded, because systems use those as placeholders.
 
 Source: FHIR R4 datatypes.html#dateTime, datatypes.html#Period.
 """
@@ -28,20 +25,20 @@ _WHEN: Final = (
     *("onsetPeriod", "onsetDateTime", "recordedDate", "authoredOn", "dateAsserted", "date", "sent", "issued"),
     *("created", "recorded", "startDate"),
 )
-"""Elements that say when a resource's facts are from, the most telling first."""
+"""The elements that give a resource's clinical time, in order of preference."""
 
 
 class Interval(NamedTuple):
-    """From `start_ms` (inclusive) to `end_ms` (exclusive), milliseconds since 1970 UTC; None is without bound."""
+    """From `start_ms` (inclusive) to `end_ms` (exclusive), in milliseconds since 1970 UTC. None means unbounded."""
 
     start_ms: int | None
     end_ms: int | None
 
 
 def moment(text: str, zone: tzinfo = UTC) -> Interval:
-    """The time that a date or dateTime stands for; `zone` is for those that have no offset. Raises ValueError."""
+    """Return the interval that a date or dateTime covers. `zone` applies if it has no offset. Raises ValueError."""
     if REASON["dateTime"](text) is not None:
-        raise ValueError(f"{text[:40]!r} is no date of FHIR")
+        raise ValueError(f"{text[:40]!r} is not a valid FHIR date")
     found = dates.parse(text)
     start_ms, end_ms = found.span_ms(zone)
     if not found.has_time and found.last_day == date.max:
@@ -51,7 +48,7 @@ def moment(text: str, zone: tzinfo = UTC) -> Interval:
 
 
 def interval(period: Mapping[str, Any], zone: tzinfo = UTC) -> Interval:
-    """A FHIR Period. Raises ValueError where a bound is no date or nothing lies between them."""
+    """Convert a FHIR Period. Raises ValueError if a bound is invalid or the period is empty."""
     start, end = period.get("start"), period.get("end")
     found = Interval(
         None if start is None else _bound(start, _FIRST_YEAR, moment(start, zone).start_ms),
@@ -63,7 +60,7 @@ def interval(period: Mapping[str, Any], zone: tzinfo = UTC) -> Interval:
 
 
 def data_period(resource: Mapping[str, Any], zone: tzinfo = UTC) -> Interval | None:
-    """When the facts of a resource are from, or None where it does not say so in a way that can be read."""
+    """Return a resource's clinical time, or None if it has no valid one."""
     for name in _WHEN:
         value = resource.get(name)
         try:
@@ -81,6 +78,6 @@ def _bound(text: str, boundless: str, time_ms: int | None) -> int | None:
 
 
 def _interval(start_ms: int, end_ms: int) -> Interval:
-    """Within the times that headers and conditions can hold, and never empty."""
+    """Clamp an interval to the range that headers and conditions can store, keeping it non-empty."""
     start_ms = min(max(start_ms, TIME_MS_MIN), TIME_MS_MAX - 1)
     return Interval(start_ms, min(max(end_ms, start_ms + 1), TIME_MS_MAX))

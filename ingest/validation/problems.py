@@ -1,7 +1,7 @@
-"""What is wrong with a bundle, said so that its sender can mend it: which entry, which element, why.
+"""Validation problems, each with its entry, element and reason.
 
-A bundle is refused whole, with the code of its first problem; the others are listed up to a limit. Reasons name
-elements and codes, and never repeat free text or identifiers of the patient: they end in logs.
+A rejected bundle carries the code of its first problem. Reasons appear in logs, so they never quote free text or
+patient identifiers.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ URL_CHARS_MAX: Final = 120
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One fault: a code of the catalogue, where it is, and why it is one.
+    """One validation problem: its error code, element path and reason.
 
-    `entry_index` counts from 0, as FHIRPath does, and is None for the bundle itself; `place` says where else it is,
-    such as `line 17`. `path` is as in `Observation.component[0].valueQuantity.value`.
+    `entry_index` counts from 0 and is None outside the entries. `place` is another kind of location, such as `line
+    17`.
     """
 
     code: str
@@ -43,19 +43,19 @@ class Problem:
 
 
 class Problems:
-    """Many problems: all are counted, and the first LISTED_MAX are kept."""
+    """A collection that counts all problems and keeps the first LISTED_MAX."""
 
     def __init__(self) -> None:
         self.listed: list[Problem] = []
         self.count = 0
 
     def add(self, *problems: Problem) -> None:
-        """Some more."""
+        """Add problems."""
         self.count += len(problems)
         self.listed += problems[: max(LISTED_MAX - len(self.listed), 0)]
 
     def join(self, other: Problems) -> None:
-        """Those of another list."""
+        """Add all problems from another collection."""
         self.count += other.count
         self.listed += other.listed[: max(LISTED_MAX - len(self.listed), 0)]
 
@@ -64,7 +64,7 @@ class Problems:
 
 
 class BundleRefused(Refused):
-    """A bundle that is refused whole. `problems` holds up to PROBLEMS_MAX of what is wrong, the first one first."""
+    """The error for a rejected bundle. `problems` holds its first PROBLEMS_MAX problems."""
 
     def __init__(self, code: str, detail: str = "", problems: tuple[Problem, ...] = ()) -> None:
         super().__init__(code, detail)
@@ -72,7 +72,7 @@ class BundleRefused(Refused):
 
 
 def refuse(problems: Sequence[Problem]) -> BundleRefused:
-    """The refusal for a non-empty list of problems."""
+    """Return the error for a non-empty list of problems."""
     listed = tuple(problems[:PROBLEMS_MAX])
     more = len(problems) - len(listed)
     text = ""
@@ -88,6 +88,6 @@ def refuse(problems: Sequence[Problem]) -> BundleRefused:
 
 
 def shown(value: object) -> str:
-    """A code or URL from the input, shortened and made printable for a message."""
+    """Return a truncated, printable form of an input value for a message."""
     text = repr(value)
     return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 1] + "…"

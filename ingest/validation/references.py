@@ -1,9 +1,8 @@
-"""What the references of a bundle's resources lead to: an entry, a contained resource, or something elsewhere.
+"""Resolve and validate the references in a transaction Bundle.
 
-Inside a transaction, resources name each other by `fullUrl` (mostly `urn:uuid:`), or as `Type/id`. A `urn:` reference
-that no entry answers leads nowhere: nobody could resolve it later. A reference to a server that is not in the bundle
-is left as it is. Whatever the target, its type must be one that R4 allows in that place; and what a record is *about*
-must be the bundle's patient, for the record is sealed into that patient's compartment.
+A `urn:` reference must resolve to an entry, because it could never be resolved later. References to other servers
+are accepted. Every target's type must be allowed by R4, and every subject must be the bundle's patient, into whose
+compartment the record is encrypted.
 
 Sources: FHIR R4 references.html (literal, logical, contained), bundle.html#references, http.html#trules.
 """
@@ -21,7 +20,7 @@ from consilium.ingest.validation.problems import Problem, shown
 from consilium.ingest.validation.structure import FoundReference
 
 ABOUT: Final = frozenset({"beneficiary", "for", "individual", "patient", "subject"})
-"""Elements of a resource that say whom it is about."""
+"""The elements that reference a resource's patient."""
 
 _RELATIVE: Final = re.compile(
     r"(?P<type>[A-Z][A-Za-z]+)/(?P<id>[A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?"
@@ -33,7 +32,7 @@ _ABOUT_PATH: Final = re.compile(r"[A-Za-z]+(?:\.contained\[[0-9]+\])?\.[A-Za-z]+
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """Where a reference leads: the type if it is known, the entry if it is in the bundle."""
+    """A resolved reference: its type if known, and its entry index if it is in the bundle."""
 
     type: str | None = None
     entry: int | None = None
@@ -42,7 +41,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """What resolving needs of one entry."""
+    """An entry with its parsed resource and references."""
 
     index: int
     full_url: str | None
@@ -51,7 +50,7 @@ class Node:
 
 
 def reference_problems(nodes: Sequence[Node], patient: Node) -> list[Problem]:
-    """Everything that is wrong with the references of a bundle whose one patient is `patient`."""
+    """Return all problems with the references of a bundle about `patient`."""
     return list(_Resolver(nodes, patient).problems())
 
 
@@ -110,7 +109,7 @@ class _Resolver:
         if versionless is not None:
             return Target(versionless.resource["resourceType"], versionless.index)
         if plain.startswith(("urn:uuid:", "urn:oid:")):
-            reason = f"{literal:.60} is the fullUrl of no entry of the bundle"
+            reason = f"{literal:.60} is not the fullUrl of any entry in the bundle"
             return Target(fault=self._problem(node, found, "bundle.dangling_reference", reason))
         if _ABSOLUTE.match(plain):
             tail = _RELATIVE.fullmatch("/".join(plain.partition("/_history/")[0].rsplit("/", 2)[-2:]))
@@ -118,7 +117,7 @@ class _Resolver:
             return Target(tail["type"] if tail is not None and known else None)
         relative = _RELATIVE.fullmatch(plain) or _CONDITIONAL.fullmatch(plain)
         if relative is None or relative["type"] not in resource_types():
-            reason = f"{shown(literal)} is no reference: neither a URL, nor Type/id, nor #id"
+            reason = f"{shown(literal)} is not a reference: expected a URL, Type/id or #id"
             return Target(fault=self._problem(node, found, "bundle.invalid_resource", reason))
         inside = self._by_id.get(plain.partition("/_history/")[0])
         return Target(relative["type"], inside.index if inside else None)
@@ -129,11 +128,11 @@ class _Resolver:
         inside = self._contained_types(node).get(fragment)
         if inside is not None:
             return Target(inside)
-        reason = f"#{fragment:.60} is the id of no contained resource"
+        reason = f"#{fragment:.60} is not the id of any contained resource"
         return Target(fault=self._problem(node, found, "bundle.dangling_reference", reason))
 
     def _contained_types(self, node: Node) -> dict[str, str]:
-        """The contained resources of one entry, id -> type; kept for the entry at hand."""
+        """Map an entry's contained resource ids to their types, caching the last entry."""
         if self._contained_of != node.index:
             self._contained_of = node.index
             self._contained_now = {
@@ -157,7 +156,7 @@ class _Resolver:
         return bool(same_system) and pair not in same_system
 
     def _names_patient(self, query: str) -> bool:
-        """Whether a conditional reference asks for one of the patient's identifiers, as `identifier=system|value`."""
+        """Return whether a conditional reference searches for one of the patient's identifiers."""
         wanted = [value for name, value in parse_qsl(query) if name == "identifier"]
         return any(f"{system or ''}|{value}" in wanted for system, value in self._identifiers)
 

@@ -1,15 +1,10 @@
-"""Whether a JSON object is a resource of FHIR R4: elements, cardinalities, formats, required bindings, references.
+"""Validate a JSON object against FHIR R4: elements, cardinalities, formats and required bindings.
 
-The walk checks R4 itself, against the facts in `definitions`. It collects references (they can be judged only when the
-whole bundle is known) and the types of all resources seen, contained ones included.
+References are collected for checking once the whole bundle is known. Common harmless deviations are only warnings
+(*remarks*): an overlong id, a custom key in `meta`, a correct status code in the wrong system, and an empty list.
 
-Some faults change nothing of what a record says, and real systems write them by the million: an id longer than 64
-characters, a member of their own below `meta`, a status with the right code and the wrong system, a list without items.
-These are *remarks*: the record is taken as it is, and who sent it is told.
-
-What it does not check: extensible, preferred and example bindings; the code systems behind required bindings that
-cannot be listed (mime types and currencies have their form checked, units nothing); profiles; invariants, but ele-1
-(nothing empty), ext-1 (a value or extensions), dom-2 (no containment in a contained resource).
+Not checked: non-required bindings, units, profiles, and all invariants except ele-1, ext-1 and dom-2. MIME types
+and currencies are checked only for their form.
 
 Sources: FHIR R4 json.html, element.html, extensibility.html, terminologies.html#required, references.html.
 """
@@ -32,7 +27,7 @@ _MEMBER_NAME: Final = re.compile(r"_?[A-Za-z][A-Za-z0-9]{0,63}")
 
 @dataclass(frozen=True, slots=True)
 class FoundReference:
-    """A Reference inside a resource: its element's path, the member that holds it, and what it may refer to."""
+    """A Reference in a resource, with its path, JSON key and allowed target types."""
 
     path: str
     member: str
@@ -43,8 +38,9 @@ class FoundReference:
 
 @dataclass(slots=True)
 class Findings:
-    """What a walk found: (path, reason) of up to PROBLEMS_MAX faults and as many remarks, references, and types of
-    resources."""
+    """The validation result: up to PROBLEMS_MAX errors and warnings as (path, reason), and the references and types
+    seen.
+    """
 
     faults: list[tuple[str, str]] = field(default_factory=list)
     remarks: list[tuple[str, str]] = field(default_factory=list)
@@ -53,14 +49,14 @@ class Findings:
 
 
 def check_resource(resource: Any) -> Findings:
-    """Check one resource. The findings have no faults if it is valid R4, as far as the module says."""
+    """Validate one resource. The result has no faults if it passes this module's checks."""
     walk = _Walk()
     walk.resource(resource, "", contained=False)
     return walk.findings
 
 
 def check_element(value: Any, type_name: str) -> Findings:
-    """Check a value that is no resource, such as the `Bundle` around the entries, as the named type."""
+    """Validate a value as the named type, such as a `Bundle` without its resources."""
     walk = _Walk()
     walk.object(value, types()[type_name], type_name, type_name)
     return walk.findings
@@ -81,11 +77,11 @@ class _Walk:
 
     def resource(self, value: Any, path: str, contained: bool) -> None:
         if not isinstance(value, dict):
-            self.fault(path, "is no JSON object")
+            self.fault(path, "is not a JSON object")
             return
         name = value.get("resourceType")
         if not isinstance(name, str) or name not in resource_types():
-            said = "is missing" if name is None else f"{shown(name)} is no resource of FHIR R4"
+            said = "is missing" if name is None else f"{shown(name)} is not a resource of FHIR R4"
             self.fault(f"{path}.resourceType" if path else "resourceType", said)
             return
         self.findings.resource_types.add(name)
@@ -96,7 +92,7 @@ class _Walk:
 
     def object(self, value: Any, kind: TypeDefinition, path: str, holder: str) -> None:
         if not isinstance(value, dict):
-            self.fault(path, f"is no JSON object ({kind.name})")
+            self.fault(path, f"is not a JSON object ({kind.name})")
             return
         if not value:
             self.fault(path, "is an empty object")
@@ -151,7 +147,7 @@ class _Walk:
                 self._value(item, element, name, where, holder)
             return
         if not isinstance(item, list):
-            self.fault(where, "is no list, but may repeat")
+            self.fault(where, "is not a list, but may repeat")
             return
         if not item:
             self.remark(where, "is an empty list")
@@ -179,7 +175,7 @@ class _Walk:
             if reason is None and element.binding is not None:
                 reason = unbound(value, element.type, element.binding)
             if reason is None and element.form is not None and not element.form.fullmatch(value):
-                reason = f"{shown(value)} is no code of the form that {element.name} must have"
+                reason = f"{shown(value)} is not a code of the form that {element.name} must have"
             if reason is not None:
                 self.fault(where, reason)
             return
@@ -202,12 +198,12 @@ class _Walk:
     def _other_member(
         self, owner: Mapping[str, Any], name: str, item: Any, kind: TypeDefinition, path: str, holder: str
     ) -> None:
-        """A member that is no element: the `_name` beside a primitive, or nothing that R4 knows."""
+        """Validate a key that is not an element: either a primitive's `_name` extension or an unknown key."""
         element = kind.members.get(name[1:]) if name.startswith("_") else None
         if element is None or element.type not in primitives.REASON:
             known = name if _MEMBER_NAME.fullmatch(name) else "?"
             tell = self.remark if kind.name == "Meta" else self.fault
-            tell(f"{path}.{known}", f"{shown(name)} is no element of {kind.name} in FHIR R4")
+            tell(f"{path}.{known}", f"{shown(name)} is not an element of {kind.name} in FHIR R4")
             return
         where = f"{path}.{name}"
         extra = self._types["Element"]
@@ -215,13 +211,13 @@ class _Walk:
             self.object(item, extra, where, holder)
             return
         if not isinstance(item, list) or not item:
-            self.fault(where, "is no list with items, as the element beside it may repeat")
+            self.fault(where, "is not a non-empty list, although its element may repeat")
             return
         values = owner.get(name[1:])
         if isinstance(values, list) and len(values) != len(item):
-            self.fault(where, "is not as long as the list beside it")
+            self.fault(where, "is not as long as the list of values")
         for position, single in enumerate(item):
             if single is not None:
                 self.object(single, extra, f"{where}[{position}]", holder)
             elif not isinstance(values, list):
-                self.fault(f"{where}[{position}]", "is null, and so is the value beside it")
+                self.fault(f"{where}[{position}]", "is null, and so is its value")

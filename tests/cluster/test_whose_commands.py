@@ -117,6 +117,6 @@ async def test_who_shares_a_card_shares_no_account_and_people_decide_what_is_unc
         # Without a number it is a new patient once, not twice.
         alone = chart(tmp_path / "alone.json", "Eastwood", "1980-01-02", pulse=76)
         (first,) = await desk.run(*bring, alone, *place)
-        assert "no record number" in first["notes"][0]
+        assert "no unique medical record number" in first["notes"][0]
         await desk.refused("records.imported_before", *bring, alone, *place, status=2)
         assert (await desk.run(*bring, alone, *place, "--again"))[0]["patient"] == first["patient"]

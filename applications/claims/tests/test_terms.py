@@ -88,7 +88,7 @@ def test_a_plan_may_be_silent_on_a_service() -> None:
         ('{"months": 3}', "3", 'line 2, bill_within: write a time such as {"months": 12}'),
         ('{"months": 3}', "{}", "line 2, bill_within: the period is zero"),
         ('"USD"', '"usd"', "line 6, currency: write three capital letters"),
-        ('"USD"', '"JPY"', "line 12, services[1].price_per_unit: '12.5', and the currency has 0 digits"),
+        ('"USD"', '"JPY"', "line 12, services[1].price_per_unit: '12.5': the currency has only 0 decimal"),
         ('"20.00"', '"20,005"', "'20,005' may be 20005 or 20.005; write an amount such as 120.50"),
         ('"20.00"', "true", "line 9, services[0].copay_per_line: 'True'; write an amount"),
         ('"500"', "-5", "line 7, deductible: the amount is negative"),
@@ -119,7 +119,7 @@ def test_a_plan_may_be_silent_on_a_service() -> None:
         ('"form": 1', '"form": 2', "line 2, form: this release reads only form 1: upgrade it"),
         ('"form": 1,', '"form": 1', "line 3 column"),
         (GOOD, "[]", "line 1: write a plan"),
-        (GOOD, " ", "no bytes but white space"),
+        (GOOD, " ", "contains only whitespace"),
     ],
 )
 def test_what_cannot_be_meant_is_refused_with_its_line(written: str, instead: str, said: str) -> None:

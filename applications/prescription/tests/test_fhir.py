@@ -216,7 +216,7 @@ def test_intervals_are_whole_days(interval: dict[str, Any], days: int) -> None:
         (request(dispenseRequest=supply(initialFill={"quantity": {"value": 1}})), "initialFill"),
         (request(dispenseRequest="twenty"), "MedicationRequest.dispenseRequest: no object"),
         (request(authoredOn="2026-02-30", dispenseRequest={}), "MedicationRequest.authoredOn: '2026-02-30'"),
-        (request(authoredOn="30.03.2026"), "write 2026-03-30"),
+        (request(authoredOn="30.03.2026"), "use the format 2026-03-30"),
         (request(authoredOn="0026-03-02"), "the year must be from 1971"),
         (
             request(authoredOn=None, dispenseRequest={}),

@@ -1,5 +1,5 @@
-"""A list's charts as files, for a warehouse: `Group/[id]/$export` of FHIR Bulk Data.
+"""FHIR Bulk Data export of a patient list (`Group/[id]/$export`).
 
-`copies` says what may be kept elsewhere and until when, `tables` writes files in one format, `writing` puts the charts
-into them, and `jobs` runs exports and takes their files away.
+`copies` decides what may be exported and retained, `tables` implements the file formats, `writing` manages an
+export's files, and `jobs` runs and expires exports.
 """

@@ -1,8 +1,8 @@
-"""What of a chart may be copied into another store, and until when it may be kept there.
+"""Decide which records may be exported, and when the copies must be deleted.
 
-The institution's own records are its own. Of others' those may be copied that the patient's consent opened, for a
-purpose that lives on copies: what a policy, an emergency or a mandate opened was opened to be read. A copy is deleted
-when the consent ends, and after COPY_MS at the latest: it does not hear of a revocation, so it is fetched anew.
+The institution's own records are unrestricted. Other institutions' records need the patient's consent and a purpose
+that allows copies; access by policy, emergency or mandate is read-only. A copy must be deleted when the consent
+ends, and after COPY_MS at the latest, because revocations do not reach exported copies.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from consilium.gateway.core.requester import Asker
 
 COPY_MS: Final = 30 * 24 * 60 * 60 * 1000
 READ_ONLY: Final = ("ETREAT", "HMARKT")
-"""Purposes for which others' records are read and not copied, with those below them."""
+"""Purposes, including their children, for which other institutions' records may be read but not exported."""
 BY_CONSENT: Final = "consent"
-"""The basis of a verdict that a patient's consent decided."""
+"""The `basis` of an access verdict that rests on the patient's consent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """An entry that may be copied, and since when. `delete_by_ms` is None for the institution's own."""
+    """An exportable entry and the time when it became available. `delete_by_ms` is None for the institution's own."""
 
     entry: Entry
     since_ms: int
@@ -35,14 +35,14 @@ class Copy:
 
 
 class _Consented(NamedTuple):
-    """When a consent was given, and until when copies may be kept on it."""
+    """When a consent was granted, and until when copies made under it may be kept."""
 
     granted_ms: int
     until_ms: int
 
 
 class Copies:
-    """What one asker may copy. It asks the ledger for each decision and consent once."""
+    """Selects the entries that one requester may export, caching its ledger lookups."""
 
     def __init__(self, asker: Asker, now_ms: int) -> None:
         self._session: Session = asker.session
@@ -51,7 +51,7 @@ class Copies:
         self._decisions: dict[tuple[bytes, int], dict[bytes, _Consented]] = {}
 
     async def of(self, chart: OpenChart) -> list[Copy]:
-        """What may be copied of a chart, with the patient; nothing where that would be all."""
+        """Return a chart's exportable entries with its Patient, or an empty list if no record is exportable."""
         found = []
         for entry in chart:
             if entry.decision is None:
@@ -67,7 +67,7 @@ class Copies:
         return found
 
     async def _consented(self, decision: tuple[bytes, int]) -> dict[bytes, _Consented]:
-        """The records of a decision that a consent opened."""
+        """Return the records that a decision allowed on the basis of consent."""
         found = self._decisions.get(decision)
         if found is None:
             found = self._decisions[decision] = {}

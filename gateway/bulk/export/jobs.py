@@ -1,12 +1,12 @@
-"""Runs exports, and takes their files away: after an hour, when the client deletes them, when a decision behind them
-ends, and when this process does.
+"""Run bulk export jobs and delete their files.
 
     exports = Exports(folder, charts, clock_ms)
     export = exports.begin(asker, order)
-    exports.find(asker, export.id).state          # until it is done, or failed
+    exports.find(asker, export.id).is_whole
 
-Files are read by who asked for them. What others recorded goes at once where something happened that may have ended a
-decision, as an open chart does: the charts tell (`charts.keeping.Follower`).
+Only the requester can download the files. They are deleted after an hour, on request, or when the process exits.
+Files with other institutions' records are deleted as soon as the chart cache reports that a decision may have ended
+(`Follower`).
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from consilium.gateway.core.requester import Asker
 from consilium.ledger.errors import Refused
 
 KEPT_MS: Final = 60 * 60 * 1000
-"""So long files stay once they are whole."""
+"""How long finished files are kept."""
 AT_ONCE_MAX: Final = 2
-"""Exports that are written at the same time; others wait."""
+"""The number of exports that run concurrently. Others wait."""
 EXPORTS_MAX: Final = 32
-"""That wait, run or are kept."""
+"""The maximum number of waiting, running and finished exports."""
 ID_BYTES: Final = 16
 
 _log = structlog.get_logger("gateway")
@@ -43,8 +43,7 @@ _log = structlog.get_logger("gateway")
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What is to be exported: of these patients what may be copied since `since_ms`, of `types` or, without any, of
-    all. `request` is the address that was asked."""
+    """An export request. Empty `types` means all types. `request` is the kick-off URL."""
 
     request: str
     patients: Sequence[bytes]
@@ -55,7 +54,7 @@ class Order:
 
 @dataclass(slots=True, eq=False)
 class Export:
-    """An export. `done_ms` is None until its files are whole; `refusal` says why there are none."""
+    """An export job. `done_ms` is None until it finishes, and `refusal` holds the error if it failed."""
 
     id: str
     asker: Asker
@@ -63,30 +62,30 @@ class Export:
     begun_ms: int
     files: Files
     asked: int = 0
-    """Patients who have been asked for."""
+    """The number of patients processed."""
     done_ms: int | None = None
     refusal: Refused | None = None
     others_of: set[bytes] = field(default_factory=set)
-    """Patients of whom others' records are, or are about to be, in the files."""
+    """Patients for whom the files hold, or will hold, other institutions' records."""
     others_until_ms: int | None = None
-    """When the first decision on others' records ends."""
+    """The earliest expiry of the decisions that allowed other institutions' records."""
     others_ended: bool = False
-    """Whether others' records were taken away, or will be once the files are whole."""
+    """Whether other institutions' records have been removed, or will be when the job finishes."""
     task: asyncio.Task[None] | None = None
 
     @property
     def is_whole(self) -> bool:
-        """Whether there are files to be read."""
+        """Whether the export finished successfully."""
         return self.done_ms is not None and self.refusal is None
 
     @property
     def ends_ms(self) -> int:
-        """When the files are taken away; of others' records maybe sooner."""
+        """When the files are deleted. Files with other institutions' records may be deleted earlier."""
         return (self.done_ms or self.begun_ms) + KEPT_MS
 
 
 class Exports:
-    """See the module. `folder` is this class's own: what an earlier process left there goes."""
+    """The export jobs of one endpoint. Leftover files in `folder` are deleted at start-up."""
 
     def __init__(
         self, folder: Path, charts: Charts, clock_ms: Callable[[], int], institution: bytes = b""
@@ -101,10 +100,10 @@ class Exports:
         shutil.rmtree(folder, ignore_errors=True)
 
     def begin(self, asker: Asker, order: Order) -> Export:
-        """Begin an export. Raises Refused `gateway.too_often` where there are as many as there may be."""
+        """Start an export. Raises Refused `gateway.too_often` if EXPORTS_MAX is reached."""
         self.close_ended()
         if len(self._exports) >= EXPORTS_MAX:
-            told = f"{EXPORTS_MAX} exports wait, run or are kept: delete one, or wait"
+            told = f"the limit of {EXPORTS_MAX} exports is reached: delete one, or try again later"
             raise Refused("gateway.too_often", told)
         identifier = token_urlsafe(ID_BYTES)
         files = Files(self._folder / identifier, order.format)
@@ -115,15 +114,15 @@ class Exports:
         return export
 
     def find(self, asker: Asker, identifier: str) -> Export:
-        """An export of this asker's. Raises Refused `gateway.not_found`."""
+        """Return one of the requester's exports. Raises Refused `gateway.not_found`."""
         self.close_ended()
         found = self._exports.get(identifier)
         if found is None or found.asker.whose != asker.whose:
-            raise Refused("gateway.not_found", "there is no such export, or its files are gone")
+            raise Refused("gateway.not_found", "the export does not exist or has expired")
         return found
 
     async def remove(self, export: Export) -> None:
-        """End an export, and take its files away."""
+        """Cancel an export and delete its files."""
         self._exports.pop(export.id, None)
         if export.task is not None:
             export.task.cancel()
@@ -131,20 +130,20 @@ class Exports:
         await asyncio.to_thread(export.files.remove)
 
     async def close(self) -> None:
-        """End all of them."""
+        """Cancel all exports and delete their files."""
         for export in list(self._exports.values()):
             await self.remove(export)
         await asyncio.gather(*self._removing, return_exceptions=True)
 
     @property
     def has_others(self) -> bool:
-        """Whether there is anything that a decision opened."""
+        """Whether any export holds other institutions' records."""
         return any(one.others_of and not one.others_ended for one in self._exports.values())
 
     # --- ending -----------------------------------------------------------------------------------------------------
 
     def close_ended(self) -> None:
-        """Take away what is over. To be called every second."""
+        """Delete expired exports and files. Call this every second."""
         now_ms = self._clock_ms()
         for export in list(self._exports.values()):
             if export.done_ms is None:
@@ -155,8 +154,10 @@ class Exports:
                 self._forget(export)
 
     def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
-        """Something happened that may have ended decisions about this patient, or of this reader or institution. Where
-        records of the patient were `erased`, no copy of them outlives that, not even the institution's own."""
+        """Remove other institutions' records from the exports that involve a patient, reader or institution.
+
+        If the patient's records were `erased`, delete those exports completely.
+        """
         for export in list(self._exports.values()):
             if erased and concerned in export.order.patients:
                 self._forget(export)
@@ -166,19 +167,19 @@ class Exports:
                 self._end_others(export)
 
     def close_others(self) -> None:
-        """Nobody tells whether decisions stand."""
+        """Remove other institutions' records from all exports, because revocations can no longer be detected."""
         for export in self._exports.values():
             self._end_others(export)
 
     def _forget(self, export: Export) -> None:
-        """Without waiting until it has ended."""
+        """Cancel an export and delete its files in the background."""
         del self._exports[export.id]
         if export.task is not None:
             export.task.cancel()
         self._later(export.files.remove)
 
     def _end_others(self, export: Export) -> None:
-        """Others' records go: at once where the files are whole, else as soon as they are."""
+        """Remove other institutions' records from an export now, or when it finishes."""
         if export.done_ms is None:
             export.others_ended = export.others_ended or bool(export.others_of)
         elif export.files.hide_others():
@@ -186,7 +187,7 @@ class Exports:
             self._later(export.files.remove_hidden)
 
     def _later(self, remove: Callable[[], None]) -> None:
-        """Large files take a moment to go."""
+        """Run a deletion in a worker thread, because large files take time to delete."""
         removing = asyncio.create_task(asyncio.to_thread(remove))
         self._removing.add(removing)
         removing.add_done_callback(self._removing.discard)
@@ -209,7 +210,7 @@ class Exports:
     async def _write(self, export: Export) -> None:
         order, copies = export.order, Copies(export.asker, export.begun_ms)
         async for some in opened(self._charts, export.asker, order.patients):
-            for chart in some:  # before anything is waited for: from here on an event must find them
+            for chart in some:  # Register the charts before any await, so that no revocation is missed.
                 _note_others(export, chart)
             for chart in some:
                 taken = [one for one in await copies.of(chart) if _takes(export, one)]
@@ -218,7 +219,7 @@ class Exports:
 
 
 def _ended(task: asyncio.Task[None], export: Export) -> None:
-    """A bug in an export must not leave its client waiting."""
+    """Mark a crashed export as failed, so that its client stops polling."""
     if not task.cancelled() and (error := task.exception()) is not None:
         _log.error("gateway.export_failed", exc_info=error)
         export.refusal = Refused("cli.internal", type(error).__name__)

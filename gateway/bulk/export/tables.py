@@ -1,8 +1,7 @@
-"""Resources of one type as one file: NDJSON, a resource a line, or Parquet, a resource a row.
+"""Write resources of one type to an NDJSON or Parquet file.
 
-A resource says in its `meta` by when a copy of it must be deleted, where that holds. Parquet has that, and what most
-questions are about, in columns of their own; `resource` is all of it, as JSON. Rows are written in groups, so that
-memory stays small however long the file gets.
+A resource's `meta` carries its deletion deadline, if any. Parquet files have columns for that deadline and for
+commonly queried fields, plus the full JSON in `resource`. Rows are written in groups to bound memory use.
 """
 
 from __future__ import annotations
@@ -28,40 +27,40 @@ DELETE_BY: Final = "urn:consilium:delete-by"
 """The extension of `meta` with the date by which a copy must be deleted."""
 ROWS_MAX: Final = 5_000
 ROWS_BYTES_MAX: Final = 2 * 1024 * 1024
-"""Of one group of rows, in memory."""
+"""The maximum size of a row group in memory."""
 
 _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
 class Table(Protocol):
-    """A file of one type that is being written. Its methods block for the disk."""
+    """A writer for one export file. Methods block on disk I/O."""
 
     def add(self, copy: Copy, patient: bytes) -> int:
-        """One resource more. Returns how many bytes it has."""
+        """Append a resource and return its size in bytes."""
         ...
 
     def close(self) -> None:
-        """The file is whole, and on the disk."""
+        """Finish and close the file."""
         ...
 
 
 class Ndjson:
-    """Implements `Table`."""
+    """Writes an NDJSON file."""
 
     def __init__(self, path: Path) -> None:
         self._file = _created(path)
 
     def add(self, copy: Copy, patient: bytes) -> int:
-        """See `Table`."""
+        """Append a resource as one line."""
         return self._file.write(served(copy) + b"\n")
 
     def close(self) -> None:
-        """See `Table`."""
+        """Close the file."""
         self._file.close()
 
 
 class Parquet:
-    """Implements `Table`. Raises Refused `gateway.no_format` where pyarrow is not installed."""
+    """Writes a Parquet file. Raises Refused `gateway.no_format` if pyarrow is not installed."""
 
     def __init__(self, path: Path) -> None:
         arrow, self._parquet = _arrow()
@@ -83,7 +82,7 @@ class Parquet:
         self._bytes = 0
 
     def add(self, copy: Copy, patient: bytes) -> int:
-        """See `Table`."""
+        """Buffer a resource as one row."""
         body = served(copy)
         self._rows.append({**_columns(copy, patient), "resource": body.decode()})
         self._bytes += len(body)
@@ -92,7 +91,7 @@ class Parquet:
         return len(body)
 
     def close(self) -> None:
-        """See `Table`."""
+        """Write the buffered rows and close the file."""
         try:
             if self._rows:
                 self._write()
@@ -106,7 +105,7 @@ class Parquet:
 
 
 class Format(msgspec.Struct, frozen=True):
-    """A format of files: its media type, the end of their names, and who writes them."""
+    """An export format: its media type, file suffix and writer."""
 
     media_type: str
     suffix: str
@@ -119,21 +118,21 @@ FORMATS: Final = {
     **dict.fromkeys(("application/fhir+ndjson", "application/ndjson", "ndjson"), NDJSON),
     **dict.fromkeys(("application/vnd.apache.parquet", "parquet"), PARQUET),
 }
-"""What `_outputFormat` may say."""
+"""The accepted values of `_outputFormat`."""
 
 
 def format_of(name: str | None) -> Format:
-    """Raises Refused `gateway.no_format`, also where Parquet is not installed."""
+    """Return the named format. Raises Refused `gateway.no_format` if it is unknown or not installed."""
     found = FORMATS.get((name or NDJSON.media_type).replace(" ", "+"))
     if found is None:
-        raise Refused("gateway.no_format", f"_outputFormat is one of {', '.join(FORMATS)}")
+        raise Refused("gateway.no_format", f"_outputFormat must be one of {', '.join(FORMATS)}")
     if found is PARQUET:
         _arrow()
     return found
 
 
 def served(copy: Copy) -> bytes:
-    """The resource as the endpoint serves it, with the date by which the copy must be deleted."""
+    """Return a resource's JSON with its deletion deadline added to `meta`."""
     body = bytes(raw(copy.entry))
     if copy.delete_by_ms is None:
         return body
@@ -145,7 +144,7 @@ def served(copy: Copy) -> bytes:
 
 
 def _columns(copy: Copy, patient: bytes) -> dict[str, Any]:
-    """What most questions are about; null where the resource does not say it in a way that can be read."""
+    """Return the Parquet columns of a resource. Missing or unreadable values are null."""
     entry, resource = copy.entry, copy.entry.resource
     period = data_period(resource)
     concept = next(iter(parts(resource.get("code") or resource.get("vaccineCode"))), {})
@@ -170,7 +169,7 @@ def _columns(copy: Copy, patient: bytes) -> dict[str, Any]:
 
 
 def _created(path: Path) -> BinaryIO:
-    """A new file that its owner alone may read."""
+    """Create a file that only its owner can read."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, SECRET_MODE), "wb")
 
 

@@ -1,6 +1,6 @@
-"""The files of one export: for each type one with the institution's own records, and one with others'.
+"""Manage an export's files: for each type, one with the institution's own records and one with other institutions'.
 
-They are apart because others' end sooner: with the first decision that opened any of them.
+They are separate because the latter must be deleted when the first of their access decisions ends.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from consilium.runtime import disk_errors
 FOLDER_MODE: Final = 0o700
 EXPORT_BYTES_MAX: Final = 8 * 1024 * 1024 * 1024
 OTHERS: Final = "others"
-"""In the names of files with others' records."""
+"""The part of a file name that marks other institutions' records."""
 
 
 @dataclass(slots=True)
 class File:
-    """A file of resources of one type. `delete_by_ms` is the earliest date by which a copy in it must be deleted."""
+    """An export file of one resource type. `delete_by_ms` is the earliest deletion deadline of its resources."""
 
     name: str
     type: str
@@ -37,13 +37,16 @@ class File:
 
 
 class Files:
-    """See the module. What writes and removes blocks for the disk, and may be called from several threads; it raises
-    Refused `gateway.too_costly`, and the codes of `runtime.disk_errors`."""
+    """The files of one export.
+
+    Methods that write or delete are thread-safe and block on disk I/O. They raise Refused `gateway.too_costly` or a
+    code from `runtime.disk_errors`.
+    """
 
     def __init__(self, folder: Path, format: Format, bytes_max: int = EXPORT_BYTES_MAX) -> None:
         self.format = format
         self.shown: dict[str, File] = {}
-        """By name, as far as they may be read."""
+        """The downloadable files, by name."""
         self._folder = folder
         self._bytes_max = bytes_max
         self._bytes = 0
@@ -52,13 +55,13 @@ class Files:
         self._removed = False
 
     def path(self, name: str) -> Path:
-        """Where a file is. Raises Refused `gateway.not_found`."""
+        """Return the path of a downloadable file. Raises Refused `gateway.not_found`."""
         if name not in self.shown:
-            raise Refused("gateway.not_found", "there is no such file, or it is gone")
+            raise Refused("gateway.not_found", "the export file does not exist or has expired")
         return self._folder / name
 
     def add(self, copies: Iterable[Copy], patient: bytes) -> None:
-        """What may be copied of a chart."""
+        """Append a chart's exportable entries."""
         with self._lock, self._telling():
             if self._removed:
                 return
@@ -67,31 +70,34 @@ class Files:
                 self._add(copy, patient)
 
     def close(self) -> None:
-        """Nothing more comes: the files are whole."""
+        """Finish and close all files."""
         with self._lock, self._telling():
             self._close()
 
     def hide_others(self) -> bool:
-        """Others' records may be read no more. Returns whether there were any; `remove_hidden` takes them away. Only
-        once the files are whole."""
+        """Stop serving other institutions' records, and return whether there were any.
+
+        Call this only after `close`. `remove_hidden` then deletes the files.
+        """
         hidden = [name for name, file in self.shown.items() if file.others]
         for name in hidden:
             del self.shown[name]
         return bool(hidden)
 
     def remove_hidden(self) -> None:
-        """Take away the files that may be read no more."""
+        """Delete the files that are no longer served."""
         with self._lock, self._telling():
             for path in self._folder.glob("*"):
                 if path.name not in self.shown:
                     path.unlink(missing_ok=True)
 
     def remove(self) -> None:
-        """Take away all of it. What is still being added goes nowhere."""
+        """Delete all files. Later calls to `add` do nothing."""
         with self._lock, self._telling():
             self._removed = True
             self.shown.clear()
-            with contextlib.suppress(OSError):  # a disk that is full, say: nobody needs them whole
+            # Errors such as a full disk do not matter, because the files are deleted next.
+            with contextlib.suppress(OSError):
                 self._close()
             shutil.rmtree(self._folder, ignore_errors=True)
 

@@ -1,5 +1,4 @@
-"""Who somebody is: among the patients whom the institution imported, or on the network.
+"""Patient matching, among the institution's imported patients (`own`) and across the network (`others`).
 
-`own` compares with what the institution knows, `others` reads what the patient shows and official numbers. Only certain
-answers are given: a wrong one opens another person's chart.
+Only certain matches are returned, because a wrong match would open another person's chart.
 """

@@ -1,8 +1,7 @@
-"""Finds a patient who is new to the institution, as `consilium patients find` does: by a card or a one-time key that
-the patient shows, or by an official number.
+"""Find a patient on the network by card, one-time key or national identifier, as `consilium patients find` does.
 
-In a Patient these are identifiers: CARD_SYSTEM for the text of a card, KEY_SYSTEM for a one-time key, and HL7's systems
-for official numbers. No institution learns a number, and each logs the question.
+Each is given as a Patient identifier, with CARD_SYSTEM, KEY_SYSTEM or the HL7 system of the national identifier.
+The other institutions log each lookup but do not learn the identifier.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from consilium.ledger.errors import Refused
 CARD_SYSTEM: Final = "urn:consilium:card"
 KEY_SYSTEM: Final = "urn:consilium:one-time-key"
 NUMBERS_MAX: Final = 3
-"""Of one Patient: each is a question to all institutions."""
+"""The maximum number of national identifiers per request. Each causes a query to all institutions."""
 
 
 class Asked(NamedTuple):
-    """The institutions that can be asked, and how many do not answer."""
+    """The reachable institutions, and the number that did not respond."""
 
     members: Sequence[Member]
     silent: int = 0
@@ -34,29 +33,31 @@ class Asked(NamedTuple):
 Members = Callable[[], Awaitable[Asked]]
 
 COMPARE: Final = (
-    "Found by an official number, which does not show who brings it: compare name and birth date with "
-    "the records."
+    "Matched by a national identifier, which does not prove identity: compare name and birth date with the "
+    "records."
 )
-SEVERAL: Final = "Several accounts have this number. Find out whose is whose before you record anything."
-NOT_SHOWN: Final = "The card does not show that the patient is there:"
+SEVERAL: Final = (
+    "Several accounts have this identifier. Confirm the correct account before you record anything."
+)
+NOT_SHOWN: Final = "The card does not prove that the patient is present:"
 MISSING: Final = "Not every institution answered."
 
 
 async def nobody() -> Asked:
-    """No institution."""
+    """Return an empty set of institutions."""
     return Asked(())
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The patient, or None; and what whoever asks should know."""
+    """The matched patient or None, with warnings for the requester."""
 
     patient: bytes | None = None
     notes: tuple[str, ...] = ()
 
 
 async def find_others(patient: Mapping[str, Any], session: Session, members: Members) -> Answer:
-    """Whom the identifiers of a valid Patient name. Raises Refused `patients.*`, `genesis.wrong_network`."""
+    """Find a patient by the identifiers of a valid Patient. Raises Refused `patients.*`, `genesis.wrong_network`."""
     numbers = []
     for one in parts(patient.get("identifier")):
         system, value = text(one.get("system")), text(one.get("value"))
@@ -68,7 +69,9 @@ async def find_others(patient: Mapping[str, Any], session: Session, members: Mem
         if number is not None:
             numbers.append(number)
     if len(numbers) > NUMBERS_MAX:
-        raise Refused("gateway.bad_request", f"{len(numbers)} official numbers; at most {NUMBERS_MAX}")
+        raise Refused(
+            "gateway.bad_request", f"{len(numbers)} national identifiers; the limit is {NUMBERS_MAX}"
+        )
     notes: dict[str, None] = {}
     found: set[bytes] = set()
     asked = await members() if numbers else Asked(())

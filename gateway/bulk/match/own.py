@@ -1,9 +1,8 @@
-"""Finds a patient among those whom the institution imported, by a record number and by what else is known of them.
+"""Match a patient among the institution's imported patients by medical record number and demographics.
 
-As an import does (`docs/guides/integrators/fhir.md`, "Whose record it is"): the number must fit, birth date, sex
-and name must not speak
-against it, and one of name and birth date must speak for it. Nobody is found by these alone, nor by a number alone: a
-mistyped one is somebody else's.
+The rules are those of an import: the number must match, no demographic field may conflict, and the name or birth date
+must agree. Demographics alone are not enough. Nor is the number alone, because a mistyped number may belong to another
+patient.
 """
 
 from __future__ import annotations
@@ -17,8 +16,10 @@ from consilium.ingest.validation.patient_identifiers import says_who
 
 
 def find_own(patient: Mapping[str, Any], known: KnownPatients, systems: Sequence[str]) -> bytes | None:
-    """The account of a valid Patient; None where there is none, or not one alone for certain. `systems` are those of
-    the institution's record numbers. It blocks for the disk."""
+    """Return the account of a valid Patient, or None without exactly one certain match. Blocks on disk I/O.
+
+    `systems` are the institution's medical record number systems.
+    """
     said = says_who(patient, systems=systems)
     for numbers in (said.numbers, said.former):
         found = {

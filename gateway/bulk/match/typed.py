@@ -1,7 +1,7 @@
-"""A number as somebody types or scans it at a desk, who does not know what FHIR calls its system.
+"""Infer the system of an identifier that a receptionist typed or scanned.
 
-An identifier without a system is what it looks like: a patient's card, a one-time key, an official number with its
-scheme (`gb-nhs: 943 476 5919`), else a record number of the institution.
+Its format decides whether it is a patient card, a one-time key or a national identifier with a scheme prefix
+(`gb-nhs: 943 476 5919`). Anything else is treated as a medical record number.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _SYSTEM_OF: Final = {scheme: system for system, scheme in reversed(SYSTEMS.items
 
 
 def with_systems(patient: Mapping[str, Any], systems: Sequence[str]) -> dict[str, Any]:
-    """A valid Patient whose identifiers have their systems. `systems` are those of the institution's record numbers."""
+    """Return the Patient with inferred identifier systems. `systems` are the medical record number systems."""
     found = [
         meant
         for one in parts(patient.get("identifier"))

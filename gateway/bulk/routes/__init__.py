@@ -1,3 +1,3 @@
-"""What is asked of whole charts, over HTTP: a file for each kind of request."""
+"""HTTP routes for the operations on whole charts."""
 
 from consilium.gateway.bulk.routes.parts import Parts as Parts

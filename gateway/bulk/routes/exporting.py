@@ -1,5 +1,4 @@
-"""`Group/[id]/$export`: a list's charts as files. The client is told where to ask, asks until they are there, fetches
-them and deletes them.
+"""Routes for `Group/[id]/$export`: kick-off, status polling, download and deletion.
 
 Source: HL7 FHIR Bulk Data Access 2.0.0, Export.
 """
@@ -31,20 +30,20 @@ SERVED: Final = Served(
 RETRY_AFTER_S: Final = 2
 FAILED: Final = Kind(500, "exception")
 NOTES: Final = "notes.ndjson"
-"""The file with what the client should know of an export: that something may be missing, as in every answer."""
+"""The name of the file with an export's warnings, including the standard warning about incomplete results."""
 ENDED: Final = (
-    "What others recorded is gone from this export: a decision behind it has ended, or may have. Export again, fewer "
-    "patients at a time if that takes long."
+    "Other institutions' records were removed from this export because an access decision has ended or may "
+    "have ended. Export again, with fewer patients if the export is slow."
 )
 
 
 def routes(parts: Parts, lists: KeptLists, exports: Exports) -> list[web.RouteDef]:
-    """See the module."""
+    """Return the bulk export routes."""
 
     async def begin(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", "Group")
         if "respond-async" not in wishes(request):
-            raise Refused("gateway.bad_request", "an export takes a while: send `Prefer: respond-async`")
+            raise Refused("gateway.bad_request", "exports are asynchronous: send `Prefer: respond-async`")
         asked = await given(request, {"_outputFormat", "_since", "_type", "patient"})
         since, only = asked.time("_since"), asked.listed("patient")
         patients = await patients_on(parts, lists, "Group", request.match_info["id"])
@@ -88,8 +87,8 @@ def routes(parts: Parts, lists: KeptLists, exports: Exports) -> list[web.RouteDe
             return web.Response(body=lines, content_type=NDJSON.media_type, headers=PRIVATE)
         try:
             return FileAnswer(export.files.path(name), export.order.format.media_type)
-        except OSError:  # it went this moment
-            raise Refused("gateway.not_found", "the file is gone") from None
+        except OSError:  # The file was deleted just now.
+            raise Refused("gateway.not_found", "the export file has expired") from None
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await exports.remove(await find(request))

@@ -1,7 +1,7 @@
-"""`Patient/$match`: who somebody is, for certain or not at all.
+"""The route for `Patient/$match`, which returns only certain matches.
 
-The answer has the patient's id on the ledger and no more. To read the chart takes a request of its own, which is
-decided and logged.
+The response holds only the patient's ledger id. Reading the chart needs a separate request, which is authorised and
+logged.
 
 Source: FHIR R4 patient-operation-match.html, extension-match-grade.html.
 """
@@ -35,28 +35,30 @@ SERVED: Final = Served(
 )
 TRIES_MAX: Final = 120
 TRIES_MS: Final = 60 * 60 * 1000
-"""Within this time, as many as a busy desk needs: who may ask without end learns who is a patient here."""
+"""The rate limit's window. The limit suits a busy reception, but prevents enumerating the institution's patients."""
 GRADE: Final = "http://hl7.org/fhir/StructureDefinition/match-grade"
 
 _log = structlog.get_logger("gateway")
 
 
 def routes(parts: Parts, members: Members, tries_max: int = TRIES_MAX) -> list[web.RouteDef]:
-    """See the module."""
+    """Return the rate-limited `$match` route."""
     limiter = RateLimiter(tries_max, TRIES_MS, clock_ms=parts.clock_ms)
 
     async def match(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "s", "Patient")
         asked = await given(request, {"resource", "onlyCertainMatches", "count"})
-        asked.flag("onlyCertainMatches")  # they all are
+        asked.flag("onlyCertainMatches")  # Validate the flag only, because every match is certain.
         patient = asked.resources.get("resource")
         if patient is None or patient.get("resourceType") != "Patient":
-            raise Refused("gateway.bad_request", "`resource` is missing: a Patient")
+            raise Refused("gateway.bad_request", "`resource` is missing or is not a Patient")
         faults = check_resource(patient).faults
         if faults:
             raise Refused("gateway.bad_request", ": ".join(faults[0]))
         if wait_s := math.ceil(limiter.take(asker.session.identity)):
-            raise Refused("gateway.too_often", f"{tries_max} times within an hour; again in {wait_s} s")
+            raise Refused(
+                "gateway.too_often", f"the limit is {tries_max} lookups per hour; try again in {wait_s} s"
+            )
         patient = with_systems(patient, parts.systems)
         own = await asyncio.to_thread(find_own, patient, parts.known, parts.systems)
         found = Answer(own) if own is not None else await find_others(patient, asker.session, members)

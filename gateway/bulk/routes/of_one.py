@@ -1,4 +1,4 @@
-"""Of one patient: `Patient/[id]/$summary` and `DocumentReference/$docref`.
+"""Routes for operations on one patient: `Patient/[id]/$summary` and `DocumentReference/$docref`.
 
 Source: HL7 IPS 2.0.0, OperationDefinition summary; IPA 1.0, OperationDefinition docref.
 """
@@ -31,13 +31,13 @@ _SUMMARY_PROFILES: Final = frozenset({f"{PROFILES}Bundle-uv-ips", f"{PROFILES}Bu
 
 
 def routes(parts: Parts) -> list[web.RouteDef]:
-    """See the module."""
+    """Return the `$summary` and `$docref` routes."""
 
     async def summary(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", "Patient")
         asked = await given(request, {"profile"})
         if asked.one("profile") not in (None, *_SUMMARY_PROFILES):
-            raise Refused("gateway.bad_request", f"the only profile here is {PROFILES}Bundle-uv-ips")
+            raise Refused("gateway.bad_request", f"the only supported profile is {PROFILES}Bundle-uv-ips")
         chart = await parts.charts.open(asker, patient_of(request.match_info["id"]))
         made = await asyncio.to_thread(
             summarize,
@@ -54,7 +54,7 @@ def routes(parts: Parts) -> list[web.RouteDef]:
         asked = await given(request, {"patient", "start", "end", "type", "on-demand", "profile"})
         patient = (asked.one("patient") or "").removeprefix("Patient/")
         if not patient:
-            raise Refused("gateway.bad_request", "`patient` is missing: the id of a Patient")
+            raise Refused("gateway.bad_request", "`patient` is missing: give the id of a Patient")
         types, on_demand, base = asked.listed("type"), asked.flag("on-demand"), base_of(request)
         start, end = asked.time("start"), asked.time("end")
         chart = await parts.charts.open(asker, patient_of(patient))

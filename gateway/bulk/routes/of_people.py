@@ -1,10 +1,10 @@
-"""A hospital's lists as its staff reads them: which there are, and who is on one, by name.
+"""Routes that show staff the hospital's patient lists and their members.
 
     GET $lists                     the lists, without their members
-    GET Group/[id]/$members        the patients on one; also of a List
+    GET Group/[id]/$members        the patients on a Group or a List
 
-Names are those of the list (`display`), as the hospital's system wrote them, or those of the charts that the reader has
-open. So no chart is opened, and no patient's log has anything of it.
+Names come from the list's `display` values or from charts that the reader already has open. No chart is opened, so
+nothing is added to any access log.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ SERVED: Final = Served(
 
 
 def routes(parts: Parts, lists: KeptLists) -> list[web.RouteDef]:
-    """See the module. They go before the routes that read any type by its id."""
+    """Return the `$lists` and `$members` routes. Register them before the generic read routes."""
 
     async def every(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", KINDS[0])
@@ -92,7 +92,7 @@ def routes(parts: Parts, lists: KeptLists) -> list[web.RouteDef]:
 
 def _require_many(asker: Asker, kind: str) -> None:
     if asker.patient is not None:
-        told = f"{kind}.r: the application was opened for one patient, and a list names others"
+        told = f"{kind}.r: the application was launched for one patient, so it cannot read patient lists"
         raise Refused("gateway.out_of_scope", told)
 
 
@@ -101,7 +101,7 @@ def _without_members(lists: KeptLists) -> list[dict[str, Any]]:
     for kind, identifier in lists.all():
         try:
             one = lists.read(kind, identifier)
-        except Refused:  # it was deleted meanwhile
+        except Refused:  # The list was deleted concurrently.
             continue
         found.append({name: value for name, value in one.items() if name not in MEMBERS})
     return found

@@ -1,4 +1,4 @@
-"""Of a hospital's lists: written and deleted by its system, and everything of who is on one: `Group/[id]/$everything`.
+"""Routes to read, update and delete patient lists, and for `Group/[id]/$everything`.
 
 Source: FHIR R4 http.html#update, operation-group-everything.html.
 """
@@ -24,7 +24,7 @@ from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.errors import Refused
 
 LIST_ID: Final = r"{id:(?![0-9a-f]{32}(?:/|$))[A-Za-z0-9.\-]{1,64}}"
-"""Any but those that a chart's resources have: an author's List is read where all of the chart is."""
+"""Matches any id except a record id, so that a List inside a chart is left to the chart routes."""
 
 SERVED: Final = Served(
     interactions=dict.fromkeys(KINDS, ("read", "update", "delete")),
@@ -34,7 +34,7 @@ SERVED: Final = Served(
 
 
 async def patients_on(parts: Parts, lists: KeptLists, kind: str, identifier: str) -> list[bytes]:
-    """Whom a hospital's list names. Raises Refused `gateway.not_found`."""
+    """Return the patients on a list. Raises Refused `gateway.not_found`."""
 
     def read() -> list[bytes]:
         return members(lists.read(kind, identifier), parts.known, parts.systems, parts.clock_ms())
@@ -43,13 +43,15 @@ async def patients_on(parts: Parts, lists: KeptLists, kind: str, identifier: str
 
 
 def routes(parts: Parts, lists: KeptLists) -> list[web.RouteDef]:
-    """See the module. They go before the routes that read any type by its id."""
+    """Return the patient list routes. Register them before the generic read routes."""
 
     def of(kind: str) -> list[web.RouteDef]:
         async def read(request: web.Request) -> web.StreamResponse:
             asker = await parts.asker(request, "r", kind)
             if asker.patient is not None:
-                told = f"{kind}.r: the application was opened for one patient, and a list names others"
+                told = (
+                    f"{kind}.r: the application was launched for one patient, so it cannot read patient lists"
+                )
                 raise Refused("gateway.out_of_scope", told)
             return await answer(request, await asyncio.to_thread(lists.read, kind, request.match_info["id"]))
 
@@ -101,8 +103,8 @@ def routes(parts: Parts, lists: KeptLists) -> list[web.RouteDef]:
 
 def _require_valid(resource: Mapping[str, Any], identifier: str) -> None:
     if resource.get("id", identifier) != identifier:
-        raise Refused("gateway.bad_request", "the id in the body is another than in the address")
+        raise Refused("gateway.bad_request", "the id in the body differs from the id in the URL")
     faults = check_resource(resource).faults
     if faults:
         path, reason = faults[0]
-        raise Refused("gateway.bad_request", f"{path}: {reason}, the first of {len(faults)} faults")
+        raise Refused("gateway.bad_request", f"{path}: {reason}, the first of {len(faults)} errors")

@@ -1,4 +1,4 @@
-"""What every request about whole charts needs."""
+"""The dependencies that the whole-chart routes share."""
 
 from __future__ import annotations
 
@@ -16,8 +16,11 @@ from consilium.gateway.rest.authentication import Askers, require_scope, who_ask
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """`clock_ms` is the wall time. `names` are what institutions are called, `known` whom this one imported, and
-    `systems` those of its record numbers (`[intake]` in the node's configuration)."""
+    """Shared route dependencies.
+
+    `clock_ms` is wall time, `names` returns institution names, `known` looks up imported patients, and `systems`
+    are the medical record number systems from `[intake]`.
+    """
 
     askers: Askers
     charts: Charts
@@ -27,7 +30,10 @@ class Parts:
     systems: Sequence[str] = ()
 
     async def asker(self, request: web.Request, interaction: str, resource_type: str) -> Asker:
-        """Who asks, if the application may do this. Raises Refused `gateway.unauthorised`, `gateway.out_of_scope`."""
+        """Authenticate a request and check its scope.
+
+        Raises Refused `gateway.unauthorised`, `gateway.out_of_scope`.
+        """
         asker = await who_asks(request, self.askers)
         require_scope(asker, interaction, resource_type)
         return asker

@@ -1,5 +1,4 @@
-"""A chart on a page: an International Patient Summary (IPS) of what an asker may read.
+"""Generate an International Patient Summary (IPS) from the records that a requester may read.
 
-`words` says what an author's resource tells, `sections` which resources stand in which section, and `document` makes
-a Bundle of them.
+`sections` assigns resources to sections, `words` renders them as text, and `document` builds the Bundle.
 """

@@ -1,7 +1,7 @@
-"""A patient summary as a document: a Composition, and the resources that it names.
+"""Build the patient summary as a FHIR document: a Composition and the resources that it references.
 
-That nothing is there to read is *no information*, whatever the reason, and the same for every patient. Only an author
-says that there is nothing, and then stands there with name and date.
+An empty section always reads "no information", whatever the cause. Only an author can assert that there are no
+entries, and that assertion is shown with its name and date.
 
 Source: HL7 IPS 2.0.0; FHIR R4 documents.html.
 """
@@ -26,7 +26,7 @@ from consilium.gateway.rest.bundles import raw
 
 PROFILES: Final = "http://hl7.org/fhir/uv/ips/StructureDefinition/"
 SECTION_SYSTEM: Final = "urn:consilium:summary-section"
-"""Of sections that IPS does not have: `silence`, what may be missing; `unconfirmed`."""
+"""The code system of two non-IPS sections: `silence` (the incompleteness warning) and `unconfirmed`."""
 
 _LOINC: Final = "http://loinc.org"
 _XHTML: Final = "http://www.w3.org/1999/xhtml"
@@ -36,11 +36,11 @@ _ALONG: Final = frozenset(
         "Observation",
     }
 )
-"""Of these types, what a resource refers to comes with it."""
+"""Referenced resources of these types are included in the document."""
 _SILENCE: Final = f"{partial_results.TEXT} {partial_results.REMEDY}"
 _UNCONFIRMED: Final = (
-    "Recorded by institutions of which the ledger knows no reason to write into this chart. The patient has not "
-    "confirmed it."
+    "These records come from institutions with no known treatment relationship or order for this patient. "
+    "The patient has not confirmed them."
 )
 
 
@@ -52,8 +52,10 @@ def summarize(
     names: Names = NO_NAMES,
     may_read: Callable[[str], bool] = lambda kind: True,
 ) -> dict[str, Any]:
-    """The summary of a chart. `base` is the endpoint's address, `names` what institutions are
-    called. The same chart at the same time gives the same document."""
+    """Return the IPS document for a chart. The same chart and time always give the same document.
+
+    `base` is the endpoint's base URL, and `names` are institution names.
+    """
     sections, apart = fill(chart, may_read)
     shown = [one for filled in (*sections, apart) for one in filled.entries]
     patient = _patient(chart)
@@ -96,7 +98,7 @@ def summarize(
 
 
 def _patient(chart: OpenChart) -> dict[str, Any]:
-    """As the chart has it; else no more than who it is on the ledger."""
+    """Return the chart's Patient resource, or a minimal one with only the ledger id."""
     found = chart.find("Patient", chart.patient.hex())
     if found is None:
         told = [one for one in chart.of_types(["Patient"]) if one.confirmed]
@@ -131,7 +133,7 @@ def _listed(filled: Filled, chart: OpenChart, base: str, names: Names, before: s
     for one in filled.entries:
         cells = (what(one, chart), when(one), who(one, chart, names))
         lines.append(f"<tr>{''.join(f'<td>{_escaped(cell)}</td>' for cell in cells)}</tr>")
-    head = "<tr><th>What</th><th>When</th><th>Who says so</th></tr>"
+    head = "<tr><th>What</th><th>When</th><th>Recorded by</th></tr>"
     table = f"<table><thead>{head}</thead><tbody>{''.join(lines)}</tbody></table>"
     more = f"<p>The newest {len(filled.entries)}; {filled.left_out} more are in the chart.</p>"
     return {
@@ -141,7 +143,7 @@ def _listed(filled: Filled, chart: OpenChart, base: str, names: Names, before: s
 
 
 def _along(chart: OpenChart, shown: Iterable[Entry], may_read: Callable[[str], bool]) -> list[Entry]:
-    """What is shown, and what it refers to, each once."""
+    """Return the shown entries and the resources that they reference, without duplicates."""
     found = {(one.type, one.id): one for one in shown}
     waiting = list(found.values())
     while waiting:
@@ -154,7 +156,7 @@ def _along(chart: OpenChart, shown: Iterable[Entry], may_read: Callable[[str], b
 
 
 def _uuid(patient: bytes, made_ms: int, shown: Iterable[Entry]) -> str:
-    """A name for these contents at this time."""
+    """Derive a deterministic UUID from the patient, time and contents."""
     digest = blake2b(patient + made_ms.to_bytes(8, "big"), digest_size=16)
     for one in shown:
         digest.update(one.record)
@@ -166,5 +168,5 @@ def _narrative(status: str, inner: str) -> dict[str, str]:
 
 
 def _escaped(text: str) -> str:
-    """Text for XHTML, without signs that XML cannot have."""
+    """Escape text for XHTML, dropping characters that XML forbids."""
     return escape("".join(one for one in text if one.isprintable() or one in "\t\n\r"), quote=True)

@@ -1,10 +1,10 @@
-"""Which resources of a chart stand in which section of its summary.
+"""Assign a chart's resources to the sections of a patient summary.
 
-A summary is read in a hurry, and by programs that count entries. So what is refuted or entered in error is in none,
-what nobody confirmed stands in a section of its own, and a statement that there is nothing, such as *no known
-allergies*, gives way to what somebody does know.
+Summaries are read in a hurry and processed by software. Refuted and entered-in-error resources are therefore
+omitted, unconfirmed ones have their own section, and a statement such as "no known allergies" is dropped if a
+positive entry exists.
 
-Source: HL7 IPS 2.0.0, Composition (IPS); SNOMED CT for what is known to be absent.
+Source: HL7 IPS 2.0.0, Composition (IPS); SNOMED CT for known-absent codes.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from consilium.gateway.bulk.summary.words import kind, time_ms
 from consilium.gateway.charts.chart import Entry, OpenChart
 
 SHOWN_MAX: Final = 100
-"""Of a section where the newest are enough. Allergies, medicines and problems are all there."""
+"""The default limit of entries per section. Allergies, medications, problems and alerts are never truncated."""
 
 _SNOMED: Final = "http://snomed.info/sct"
 _LOINC: Final = "http://loinc.org"
 _ABSENT: Final = "http://hl7.org/fhir/uv/ips/CodeSystem/absent-unknown-uv-ips"
 _OVER: Final = frozenset({"inactive", "remission", "resolved"})
 _MADE: Final = frozenset({"final", "amended", "corrected", "preliminary", "registered"})
-"""States of an observation that say something."""
+"""The Observation statuses that indicate a usable result."""
 _WRONG: Final = frozenset({"entered-in-error", "refuted"})
 _PREGNANCY: Final = frozenset(
     (_LOINC, one) for one in ("82810-3", "11778-8", "11779-6", "11780-4", "11636-8", "11640-0")
@@ -38,20 +38,22 @@ _SAYS_NONE: Final = frozenset(
         *((_ABSENT, f"no-known-{one}") for one in ("allergies", "medications", "problems")),
     }
 )
-"""No known allergy, medicine, problem: of the whole section. "No known drug allergy" stands beside a food allergy."""
+"""Codes that negate a whole section. "No known drug allergy" is not one, because a food allergy may coexist."""
 _SAYS_NOTHING: Final = frozenset(
     {
         (_SNOMED, "1287211007"),
         *((_ABSENT, f"no-{one}-info") for one in ("allergy", "medication", "problem")),
     }
 )
-"""That an author had no information is none."""
+"""Codes for "no information available". Such resources are omitted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """A section by its LOINC code. Without entries it is there only where `required`; `newest` leaves out all but the
-    newest of each kind."""
+    """A summary section with its LOINC code.
+
+    An empty one appears only if `required`. `newest` keeps one entry per code.
+    """
 
     code: str
     title: str
@@ -63,7 +65,7 @@ class Section:
 
 @dataclass(frozen=True, slots=True)
 class Filled:
-    """A section's entries, the newest first, and how many more there were."""
+    """A section's entries, newest first, and the number omitted."""
 
     section: Section
     entries: Sequence[Entry]
@@ -144,16 +146,16 @@ SECTIONS: Final = (
     Section("29762-2", "Social history", _observed("social-history"), newest=True),
     Section("18776-5", "Plan of care", _of("CarePlan", "active")),
 )
-"""In the order in which they are read."""
+"""The sections in display order."""
 
 
 def says_none(entry: Entry) -> bool:
-    """Whether its author says that there is nothing of the kind."""
+    """Return whether an entry asserts a known absence, such as "no known allergies"."""
     return bool(codes(_named(entry.resource)) & _SAYS_NONE)
 
 
 def fill(chart: OpenChart, may_read: Callable[[str], bool]) -> tuple[list[Filled], Filled]:
-    """The sections, and what would stand in them if it were confirmed."""
+    """Return the populated sections, and a separate section of unconfirmed entries."""
     told = [one for one in chart if may_read(one.type) and _counts(one.resource)]
     confirmed = [one for one in told if one.confirmed]
     apart = [

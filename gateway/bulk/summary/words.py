@@ -1,4 +1,4 @@
-"""What an author's resource says, for a list that people read: what, when, and who says so."""
+"""Render a resource's content, date and author as text for the summary's narrative."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.ingest.validation.periods import data_period
 
 WORDS_CHARS_MAX: Final = 400
-"""Of one text in a list. The resource has all of it."""
+"""The maximum length of a narrative cell. The resource itself is not truncated."""
 
 _NAMED: Final = ("code", "vaccineCode", "medicationCodeableConcept", "type", "deviceName", "category")
-"""Elements that say what a resource is about, the most telling first."""
+"""The elements that describe a resource's subject, in order of preference."""
 _SAID_BY: Final = (
     *("asserter", "recorder", "informationSource", "requester", "author", "performer", "interpreter"),
     "source",
@@ -23,7 +23,7 @@ _SAID_BY: Final = (
 
 
 def when(entry: Entry) -> str:
-    """When the facts are from, as the author wrote it; else when it was recorded."""
+    """Return the resource's clinical date, or else the date on which it was recorded."""
     period = data_period(entry.resource)
     if period is None or period.start_ms is None:
         return f"recorded {instant(entry.recorded_ms)[:10]}"
@@ -31,18 +31,18 @@ def when(entry: Entry) -> str:
 
 
 def time_ms(entry: Entry) -> int:
-    """When the facts are from, to put the newest first."""
+    """Return the clinical time, or else the recording time, as a sort key."""
     period = data_period(entry.resource)
     return entry.recorded_ms if period is None or period.start_ms is None else period.start_ms
 
 
 def what(entry: Entry, chart: OpenChart) -> str:
-    """What a resource says, in the author's words."""
+    """Describe a resource and its values, using the author's text."""
     return _cut(": ".join([kind(entry, chart), *_values(entry.resource)]))
 
 
 def kind(entry: Entry, chart: OpenChart) -> str:
-    """What a resource is about, in the author's words."""
+    """Return the name of the resource's main concept, using the author's text."""
     resource = entry.resource
     drug = _find(chart, resource.get("medicationReference"))
     concepts = [None if drug is None else drug.resource.get("code"), *map(resource.get, _NAMED)]
@@ -51,7 +51,7 @@ def kind(entry: Entry, chart: OpenChart) -> str:
 
 
 def who(entry: Entry, chart: OpenChart, names: Names = NO_NAMES) -> str:
-    """Who says so: the person whom the author names, and the institution that recorded it."""
+    """Return the person whom the resource names as its source, and the institution that recorded it."""
     institution = names.get(entry.author, f"institution {entry.author.hex()}")
     for name in _SAID_BY:
         for reference in parts(entry.resource.get(name)):
@@ -80,7 +80,7 @@ def _concept_words(value: Any) -> str:
 
 
 def _values(resource: Resource) -> list[str]:
-    """What was found, of a result; an allergy's or a problem's state where it is not simply active."""
+    """Return a result's values, and any clinical or verification status other than active and confirmed."""
     said: list[str] = []
     for holder in (resource, *parts(resource.get("component"))):
         said += filter(None, [_value(holder)])
@@ -134,7 +134,7 @@ def _person_words(resource: Resource) -> str:
 
 
 def _texts(value: Any) -> list[str]:
-    """The texts of a list."""
+    """Return the strings in a list."""
     return [one for one in value if isinstance(one, str)] if isinstance(value, list) else []
 
 

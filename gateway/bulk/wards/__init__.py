@@ -1,5 +1,5 @@
-"""A hospital's own lists of patients, such as a ward's or a clinic's: a Group or a List.
+"""A hospital's patient lists (Group or List), for example for a ward or a clinic.
 
-`kept` has the lists as the hospital's system wrote them, `members` says whom one names, and `together` opens their
-charts for whoever asks: each patient is decided and logged apart, and who denies is left out without a trace.
+`kept` stores the lists, `members` resolves their patients, and `together` opens their charts. Access is decided and
+logged per patient, and denied patients are omitted without any indication.
 """

@@ -1,6 +1,6 @@
-"""A hospital's lists, as its system wrote them: one file each, in the gateway's folder.
+"""Store patient lists as files in the gateway's folder.
 
-They say who lies on which ward, so only the gateway's user can read them.
+The lists reveal who is on which ward, so only the gateway's user can read the files.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ _ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}")
 
 
 class KeptLists:
-    """See the module. Methods block for the disk."""
+    """A file store for patient lists. Methods block on disk I/O."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     def read(self, kind: str, identifier: str) -> Mapping[str, Any]:
-        """Raises Refused `gateway.not_found`."""
+        """Return a stored list. Raises Refused `gateway.not_found`."""
         try:
             raw = self._path(kind, identifier).read_bytes()
             found = decode(raw)
@@ -42,14 +42,13 @@ class KeptLists:
         return found
 
     def all(self) -> list[tuple[str, str]]:
-        """Kind and id of every list."""
+        """Return the resource type and id of every list."""
         names = sorted(name for name in names_in(self._folder) if name.endswith(".json"))
         found = (name.removesuffix(".json").partition("-") for name in names)
         return [(kind, identifier) for kind, _, identifier in found]
 
     def write(self, kind: str, identifier: str, resource: Mapping[str, Any]) -> bool:
-        """Keep a list in the place of the one before, and return whether there was none. Raises Refused
-        `gateway.bad_request`."""
+        """Create or replace a list, and return whether it is new. Raises Refused `gateway.bad_request`."""
         path = self._path(kind, identifier)
         raw = encode(resource)
         if len(raw) > LIST_BYTES_MAX:
@@ -62,7 +61,7 @@ class KeptLists:
         return is_new
 
     def remove(self, kind: str, identifier: str) -> None:
-        """Forget a list, if there is one."""
+        """Delete a list if it exists."""
         self._path(kind, identifier).unlink(missing_ok=True)
 
     def _path(self, kind: str, identifier: str) -> Path:
@@ -72,4 +71,4 @@ class KeptLists:
 
 
 def _unknown(kind: str, identifier: str) -> Refused:
-    return Refused("gateway.not_found", f"{kind}/{identifier} is no list of this hospital")
+    return Refused("gateway.not_found", f"{kind}/{identifier} is not a patient list of this hospital")

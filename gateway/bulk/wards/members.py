@@ -1,6 +1,6 @@
-"""Whom a Group or a List names: patients by their id on the ledger, or by the institution's record number.
+"""Resolve the members of a Group or List, given by ledger id or medical record number.
 
-A list names persons. One that describes them ("all women over 50") would need an index of everybody.
+Lists must enumerate their members. A descriptive Group ("all women over 50") would need an index of all patients.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from consilium.ingest.validation.periods import interval
 from consilium.ledger.errors import Refused
 
 MEMBERS_MAX: Final = 5_000
-"""Of one list."""
+"""The maximum number of members in a list."""
 KINDS: Final = ("Group", "List")
 
 _MEDICAL_RECORD: Final = {"coding": [{"code": "MR"}]}
@@ -24,41 +24,41 @@ _ID_CHARS: Final = 32
 
 
 class Person(Protocol):
-    """A patient as the institution knows them: the account's id, and what is compared of the person."""
+    """An imported patient's account id and demographics."""
 
     @property
     def identity(self) -> bytes:
-        """On the ledger; empty where the account is not open yet."""
+        """The ledger id, or empty if the patient is not enrolled yet."""
         ...
 
     @property
     def traits(self) -> Traits | None:
-        """None where nothing is known of the person."""
+        """The demographics for matching, or None if unknown."""
         ...
 
 
 class KnownPatients(Protocol):
-    """Whom the institution imported. The node's intake journal knows it. It blocks for the disk."""
+    """A lookup of imported patients, implemented by the import journal. It blocks on disk I/O."""
 
     def known_by(self, person: PatientKey) -> Sequence[Person]:
-        """Whose accounts have this record number."""
+        """Return the patients with this medical record number key."""
         ...
 
 
 class Nobody:
-    """Implements `KnownPatients` for an institution that imported nobody."""
+    """An empty `KnownPatients`."""
 
     def known_by(self, person: PatientKey) -> Sequence[Person]:
-        """See `KnownPatients`."""
+        """Return no patients."""
         return ()
 
 
 def require_list(resource: Any, kind: str) -> None:
-    """Raises Refused `gateway.bad_request` where a resource is no list of persons."""
+    """Raise Refused `gateway.bad_request` unless the resource enumerates people within the size limit."""
     if not isinstance(resource, Mapping) or resource.get("resourceType") != kind:
-        raise Refused("gateway.bad_request", f"the body is no {kind}")
+        raise Refused("gateway.bad_request", f"the body is not a {kind}")
     if kind == "Group" and (resource.get("type") != "person" or resource.get("actual") is not True):
-        raise Refused("gateway.bad_request", "a Group has the type `person` here, and is `actual`")
+        raise Refused("gateway.bad_request", "a Group must have the type `person` and be `actual`")
     count = len(parts(resource.get("member"))) + len(parts(resource.get("entry")))
     if count > MEMBERS_MAX:
         raise Refused("gateway.bad_request", f"{count} members; a list has at most {MEMBERS_MAX}")
@@ -67,15 +67,17 @@ def require_list(resource: Any, kind: str) -> None:
 def members(
     resource: Mapping[str, Any], known: KnownPatients, systems: Sequence[str], now_ms: int
 ) -> list[bytes]:
-    """The patients on a list, in its order, each once. Whoever is known to nobody here is left out. `systems` are those
-    of the institution's record numbers. It blocks for the disk."""
+    """Return a list's distinct patients in order, skipping unknown ones. Blocks on disk I/O.
+
+    `systems` are the institution's medical record number systems.
+    """
     return list(named_members(resource, known, systems, now_ms))
 
 
 def named_members(
     resource: Mapping[str, Any], known: KnownPatients, systems: Sequence[str], now_ms: int
 ) -> dict[bytes, str]:
-    """As `members`, with what the list calls each: by `display`, else by the record number."""
+    """Map a list's patients to their labels: `display`, or else the medical record number."""
     found: dict[bytes, str] = {}
     for reference in _references(resource, now_ms):
         numbers = (text(one.get("value")) for one in parts(reference.get("identifier")))
@@ -95,7 +97,10 @@ def _references(resource: Mapping[str, Any], now_ms: int) -> Iterator[Mapping[st
 
 
 def _stands(period: Any, now_ms: int) -> bool:
-    """Whether a stay is not over. One that cannot be read counts: who may read the chart is decided all the same."""
+    """Return whether a membership period has not ended.
+
+    An unreadable one counts, because access is checked separately.
+    """
     try:
         end_ms = interval(period).end_ms if isinstance(period, Mapping) else None
     except (ValueError, OverflowError, TypeError):
@@ -113,7 +118,7 @@ def _identities(reference: Mapping[str, Any], known: KnownPatients, systems: Seq
             identity = _identity(value)
             return [] if identity is None else [identity]
         if system and value:
-            # Whoever names a patient by a number here means a record number, whether or not its type says so.
+            # An identifier in a list is treated as a medical record number, whatever its type.
             asked = {"identifier": [{"type": _MEDICAL_RECORD, "system": system, "value": value}]}
             keys = says_who(asked, systems=systems).keys
             found = {one.identity for key in keys for one in known.known_by(key)} - {b""}

@@ -1,7 +1,7 @@
-"""The charts of a list's patients in one answer.
+"""Open the charts of a list's patients for one response.
 
-The ledger decides on each patient by themselves, and each one's log has it. Of who denies the answer has nothing: it is
-the same, byte for byte, as if there were no such patient.
+The ledger decides and logs access for each patient separately. If a patient denies access, the response is byte for
+byte the same as if that patient did not exist.
 """
 
 from __future__ import annotations
@@ -14,15 +14,17 @@ from consilium.gateway.core.requester import Asker
 from consilium.ledger.errors import Refused
 
 OPENED_AT_ONCE: Final = 8
-"""So many charts are held at a time for one answer."""
+"""The number of charts opened per batch."""
 ENTRIES_MAX: Final = 20_000
 BYTES_MAX: Final = 64 * 1024 * 1024
-"""Of one answer. What is more than that goes out as an export."""
+"""The maximum size of a response. Larger results need a bulk export."""
 
 
 async def opened(charts: Charts, asker: Asker, patients: Sequence[bytes]) -> AsyncIterator[list[OpenChart]]:
-    """The charts that the asker may read, in the order of the list, a few at a time. A token for one patient opens that
-    one alone."""
+    """Yield the charts that the requester may read, in batches and in list order.
+
+    A single-patient token opens only one.
+    """
     wanted = [one for one in patients if asker.patient in (None, one)]
     for start in range(0, len(wanted), OPENED_AT_ONCE):
         yield await charts.open_many(asker, wanted[start : start + OPENED_AT_ONCE])
@@ -31,7 +33,7 @@ async def opened(charts: Charts, asker: Asker, patients: Sequence[bytes]) -> Asy
 async def entries_of(
     charts: Charts, asker: Asker, patients: Sequence[bytes], takes: Callable[[Entry], bool]
 ) -> list[Entry]:
-    """What `takes` lets through of all of these charts. Raises Refused `gateway.too_costly`."""
+    """Return the entries of these charts that `takes` accepts. Raises Refused `gateway.too_costly`."""
     found: list[Entry] = []
     size = 0
     async for some in opened(charts, asker, patients):

@@ -1,8 +1,7 @@
-"""Logins and tokens over HTTP: a file for each who asks. Everything is refused in OAuth's terms, with a sentence that
-says why.
+"""HTTP routes for SMART logins and tokens. Errors use OAuth's codes and always have a description.
 
-    anybody           → describing     what is served, and where
-    a browser         → people         who logs in, for which patient
-    an application    → applications   tokens
-    the portal's page → screens        the key by which a person acts on the ledger
+describing     discovery documents
+people         the browser login flow
+applications   token, introspection, revocation and launch endpoints
+screens        the portal's session keys
 """

@@ -1,4 +1,4 @@
-"""Tokens for applications, what they ask about them, and how they end them.
+"""Routes for the token, introspection, revocation and launch endpoints.
 
 Source: RFC 6749, section 5.2; RFC 7009; RFC 7662.
 """
@@ -33,14 +33,14 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
 
 TOKENS_PER_MINUTE_MAX: Final = 300
-"""Of one application from one address."""
+"""The rate limit per client and IP address."""
 TOKEN: Final = "token"
 INTROSPECTION: Final = "introspection"
 REVOCATION: Final = "revocation"
 
 
 class Applications:
-    """Answers them. Authlib's calls wait for the disk, so they run in a thread, one at a time."""
+    """Handles clients' OAuth requests. Authlib calls block on disk I/O, so they run in a thread, one at a time."""
 
     def __init__(
         self, server: Server, clients: Clients, shifts: Shifts, patients: Patients, fetcher: Fetcher
@@ -54,7 +54,7 @@ class Applications:
         self._tokens = RateLimiter(TOKENS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
 
     def routes(self) -> list[web.RouteDef]:
-        """All of these."""
+        """Return the routes."""
         return [
             web.post("/smart/token", self._answering(TOKEN)),
             web.post("/smart/introspect", self._answering(INTROSPECTION)),
@@ -80,7 +80,7 @@ class Applications:
         client, kid = _who(data)
         wait_s = math.ceil(self._tokens.take((request.remote, client)))
         if wait_s:
-            told = f"At most {TOKENS_PER_MINUTE_MAX} requests a minute are answered."
+            told = f"The limit is {TOKENS_PER_MINUTE_MAX} requests a minute. Try again later."
             return Answer(
                 429,
                 {"error": "temporarily_unavailable", "error_description": told},
@@ -121,7 +121,7 @@ class Applications:
 
 
 def _who(data: Mapping[str, str]) -> tuple[str, str | None]:
-    """Who a request says it is from, and by which key: before anything is proved."""
+    """Return the client id and key id that a request claims, without verifying them."""
     raw = data.get("client_assertion")
     if raw is None:
         return data.get("client_id", ""), None
@@ -130,5 +130,5 @@ def _who(data: Mapping[str, str]) -> tuple[str, str | None]:
         claims = msgspec.json.decode(found.payload)
         named, kid = claims["sub"], found.headers().get("kid")
     except (JoseError, ValueError, TypeError, KeyError, RecursionError):
-        raise InvalidClientError("The client_assertion is no signed JWT with a claim sub.") from None
+        raise InvalidClientError("The client_assertion is not a signed JWT with a sub claim.") from None
     return (named if isinstance(named, str) else ""), (kid if isinstance(kid, str) else None)

@@ -1,4 +1,4 @@
-"""What is served of logins and tokens, and where: for applications that know the endpoint's address alone.
+"""The SMART and OpenID Connect discovery documents.
 
 Source: SMART App Launch 2.2.0, conformance.html; OpenID Connect Discovery 1.0.
 """
@@ -35,7 +35,7 @@ _FRESH: Final = {"Cache-Control": "no-cache"}
 
 
 def routes(server: Server) -> list[web.RouteDef]:
-    """Each is a document that stands as long as the endpoint runs."""
+    """Return the routes for the discovery documents and the JWKS, which are fixed at start-up."""
     configuration = smart_configuration(server.place.issuer)
     openid = {
         **{name: value for name, value in configuration.items() if name != "capabilities"},
@@ -59,7 +59,7 @@ def routes(server: Server) -> list[web.RouteDef]:
 
 
 def smart_configuration(issuer: str) -> dict[str, Any]:
-    """What is served, and nothing else."""
+    """Return the `.well-known/smart-configuration` document."""
     return {
         "issuer": issuer,
         "jwks_uri": f"{issuer}/keys",
@@ -86,7 +86,7 @@ def smart_configuration(issuer: str) -> dict[str, Any]:
 
 
 def served(issuer: str) -> Served:
-    """For the CapabilityStatement, in which older applications look for the addresses."""
+    """Return the CapabilityStatement's security section, in which older applications look for the OAuth URLs."""
     addresses = {"authorize": "authorize", "token": "token", "introspect": "introspect", "revoke": "revoke"}
     return Served(
         security={

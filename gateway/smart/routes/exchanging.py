@@ -1,4 +1,4 @@
-"""OAuth's parameters as HTTP brings them, and its answers as HTTP takes them."""
+"""Convert between aiohttp's requests and responses and the authorisation server's types."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def parameters(found: Any) -> dict[str, str]:
-    """A request's parameters, each once. Raises InvalidRequestError."""
+    """Return a request's parameters as a dictionary. Raises InvalidRequestError for duplicates and file uploads."""
     data: dict[str, str] = {}
     for name, value in found.items():
         if name in data or not isinstance(value, str):
-            raise InvalidRequestError("A parameter is there twice, or is a file.")
+            raise InvalidRequestError("A parameter is repeated or is a file upload.")
         data[name] = value
     return data
 
 
 def sent(answer: Answer) -> web.Response:
-    """An answer of the authorization server."""
+    """Convert an authorisation server response to an HTTP response."""
     if isinstance(answer.body, str):
         return web.Response(status=answer.status, text=answer.body, headers=dict(answer.headers))
     kept = {name: value for name, value in answer.headers if name.lower() != "content-type"}

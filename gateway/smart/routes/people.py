@@ -1,4 +1,4 @@
-"""Who logs in, in a browser. What cannot be told to the application that sent them here is a page.
+"""Routes for the browser login flow. Errors that cannot be sent to the application are shown as pages.
 
 Source: SMART App Launch 2.2.0, app-launch.html; OpenID Connect Back-Channel Logout 1.0.
 """
@@ -25,12 +25,12 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
 
 LOGINS_PER_MINUTE_MAX: Final = 600
-"""From one address: behind a proxy that may be a whole hospital."""
+"""The rate limit per IP address. It is high because a whole hospital may share one proxy."""
 COOKIE: Final = "consilium-login"
 
 
 def routes(server: Server, logins: Logins, *, is_demo: bool) -> list[web.RouteDef]:
-    """`is_demo`: the login that asks for no password is served too."""
+    """Return the login routes, including the passwordless login if `is_demo` is set."""
     browsers = _Browsers(server, logins)
     found = [
         web.get("/smart/authorize", _shown(browsers.authorize)),
@@ -53,7 +53,11 @@ class _Browsers:
     async def authorize(self, request: web.Request) -> web.Response:
         wait_s = math.ceil(self._began.take(request.remote))
         if wait_s:
-            return pages.failed("Too many logins begin here.", f"Try again in {wait_s} seconds.", 429)
+            return pages.failed(
+                "There have been too many login attempts from this address.",
+                f"Try again in {wait_s} seconds.",
+                429,
+            )
         data = parameters(await request.post() if request.method == hdrs.METH_POST else request.query)
         browser = request.cookies.get(COOKIE) or secrets.token_urlsafe(BROWSER_BYTES)
         response = sent(await self._logins.begin(data, browser))
@@ -77,7 +81,7 @@ class _Browsers:
         return _next(await self._logins.chosen(data, request.cookies.get(COOKIE, "")))
 
     async def logout(self, request: web.Request) -> web.Response:
-        """The hospital's login says who has left (`backchannel_logout_uri`)."""
+        """Handle the identity provider's back-channel logout request (`backchannel_logout_uri`)."""
         try:
             data = parameters(await request.post())
             await self._logins.left(data.get("logout_token", ""))

@@ -1,7 +1,7 @@
-"""Who is at the portal's screen, and the key by which they act on the ledger.
+"""Routes with which the portal registers a browser's session key.
 
-GET    /smart/shift    who logged in, and until when a key may speak for them
-POST   /smart/shift    let a key of the browser's own speak
+GET    /smart/shift    the logged-in user, and the latest allowed expiry of a key
+POST   /smart/shift    authorise the browser's key to sign for the user
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from consilium.gateway.smart.screens import Asked, Screens
 
 
 def routes(at_portal: TokenAskers, screens: Screens) -> list[web.RouteDef]:
-    """`at_portal` lets the portal in, and no other application: none gets to speak on the ledger."""
+    """Return the routes. `at_portal` accepts only the portal's tokens, so no other application gets a signing key."""
 
     async def tell(request: web.Request) -> web.Response:
         return answered(await screens.about(at_portal.known(bearer(request)).grant))

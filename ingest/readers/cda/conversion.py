@@ -1,8 +1,7 @@
-"""What the library `ccda-to-fhir` makes of a clinical document, cut to what belongs into a chart.
+"""Convert a CDA document to FHIR with `ccda-to-fhir`, keeping only the resources that belong in a chart.
 
-It keeps some things in its modules and writes what it meets to the standard output, names included: so one document is
-converted at a time, and its loggers are silent. Where it cannot read an entry, that stays in the original, and the
-others are converted.
+The library has global state and logs patient data, so conversions are serialised and its loggers are disabled. An
+entry that it cannot read is skipped, and remains available in the original.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ KEPT: Final = frozenset(
         *("Practitioner", "PractitionerRole", "Organization", "Location", "Device"),
     }
 )
-"""What goes in beside the original. Narrative, plans and who wrote what stay there."""
+"""The resource types to import. Narrative, care plans and provenance remain only in the original."""
 
 _NAMESPACE: Final = "{urn:hl7-org:v3}"
 _TYPE: Final = "{http://www.w3.org/2001/XMLSchema-instance}type"
@@ -55,8 +54,7 @@ _one_at_a_time: Final = threading.Lock()
 
 
 def converted(text: bytes) -> tuple[list[tuple[str, Json]], int]:
-    """The resources with their fullUrls, and how many entries could not be read. `text` is in UTF-8, and was
-    scanned."""
+    """Convert a UTF-8 document that has passed `scan`. Return its resources with fullUrls, and the number skipped."""
     with _one_at_a_time:
         _load()
         document, unread = _document(text)
@@ -78,13 +76,12 @@ def converted(text: bytes) -> tuple[list[tuple[str, Json]], int]:
 
 
 def _misleads(value: Json) -> bool:
-    """Whether it is the denial of one allergy: the library says that in an extension alone, and who overlooks it
-    reads a confirmed allergy."""
+    """Return whether this is a negated allergy. The library marks that only in an extension, so it looks confirmed."""
     return value["resourceType"] == "AllergyIntolerance" and "code" not in value
 
 
 def _load() -> None:
-    """All modules of the library, and then no word from them."""
+    """Import all of the library's modules, then disable their loggers."""
     library = importlib.import_module(_LIBRARY)
     for one in pkgutil.walk_packages(library.__path__, f"{_LIBRARY}."):
         importlib.import_module(one.name)
@@ -99,7 +96,7 @@ def _load() -> None:
 
 
 def _document(text: bytes) -> tuple[Any, int]:
-    """The document as the library has it, without the sections that it cannot read; None where it reads nothing."""
+    """Parse a document, dropping unreadable parts. Return it (None on failure) and the number of parts dropped."""
     from ccda_to_fhir.ccda.parser import parse_ccda
     from lxml import etree
 
@@ -110,7 +107,7 @@ def _document(text: bytes) -> tuple[Any, int]:
     except etree.XMLSyntaxError:
         return None, 1
     for moment in root.iterfind(f".//{_NAMESPACE}substanceAdministration/{_NAMESPACE}effectiveTime[@value]"):
-        # Without its type, the library takes a point in time for a span without an end, and loses it.
+        # Without this type, the library reads a point in time as an open interval and drops it.
         if _TYPE not in moment.attrib:
             moment.set(_TYPE, "TS")
     unread = 0
@@ -123,8 +120,8 @@ def _document(text: bytes) -> tuple[Any, int]:
     return None, unread + 1
 
 
-# What is taken away, step by step, where the library refuses a document for one thing that is odd. Each says how many
-# records went with it.
+# These steps progressively remove parts of a document that the library rejects. Each returns the number of records
+# lost.
 
 
 def _nothing(root: Any) -> int:
@@ -132,7 +129,7 @@ def _nothing(root: Any) -> int:
 
 
 def _templates(root: Any) -> int:
-    """The rules of its header: half of the world's documents break one."""
+    """Remove the header's template ids, because many real documents violate their rules."""
     for one in list(root.iterfind(f"{_NAMESPACE}templateId")):
         root.remove(one)
     return 0
@@ -151,7 +148,7 @@ def _sections(root: Any) -> int:
 
 
 def _participations(root: Any) -> int:
-    """Who wrote, signed and keeps it."""
+    """Remove the header's participants, such as authors, signers and the custodian."""
     for one in list(root):
         if one.tag not in _HEADER:
             root.remove(one)

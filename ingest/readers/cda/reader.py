@@ -1,4 +1,4 @@
-"""Clinical documents as a form of health records: the chart that a converter makes of one, and the document whole."""
+"""Read a CDA document into FHIR resources, and keep the original document with them."""
 
 from __future__ import annotations
 
@@ -30,20 +30,20 @@ _NATIONAL: Final = re.compile(
     r"urn:oid:(?:2\.16\.840\.1\.113883\.(?:4\.(?:1|3\.\d+|6|572|927)|2\..+)|1\.2\.276\.0\.76\.4\.8|1\.2\.250\.1\.213\.1\.4\..+)"
     r"|https?://hl7\.org/fhir/sid/.*"
 )
-"""Numbers that a state or an insurer gives: they are nobody's record numbers."""
+"""Matches identifier systems of states and insurers, which are never medical record numbers."""
 
 
 class ClinicalDocuments:
-    """See the module."""
+    """The reader for C-CDA documents."""
 
     name: Final = "C-CDA"
 
     def is_form_of(self, content: Content) -> bool:
-        """Whether its first element is a clinical document's."""
+        """Return whether the content is XML with a ClinicalDocument element."""
         return content.beginning.startswith("<") and _ROOT.search(content.beginning) is not None
 
     def read(self, content: Content) -> Iterator[Document]:
-        """The one document."""
+        """Yield the file's single document."""
         raw = content.whole(ORIGINAL_BYTES_MAX)
         text = xml_text(content)
         found = scan(text)
@@ -61,10 +61,10 @@ class ClinicalDocuments:
 
 
 def _made(text: bytes, base: uuid.UUID, found: Scanned, remarks: list[Problem]) -> list[Resource]:
-    """What the converter made of it and R4 allows, under names that follow from the document."""
+    """Convert a document to valid R4 resources, with ids derived from its hash."""
     entries, unread = converted(text)
     if unread:
-        told = f"{unread} of its entries cannot be converted, and are in the original alone"
+        told = f"{unread} of its entries cannot be converted and are kept only in the original"
         remarks.append(Problem("bundle.bad_message", "ClinicalDocument", told))
     renamed = {
         full_url.rpartition(":")[2]: named(base, number)[9:] for number, (full_url, _) in enumerate(entries)
@@ -80,14 +80,14 @@ def _made(text: bytes, base: uuid.UUID, found: Scanned, remarks: list[Problem]) 
         good = {str(one.full_url): one for one in sound(made, remarks)}
         if len(good) == len(values):
             return list(good.values())
-        # What is dropped is no longer referred to, and then that may lack something.
+        # Dropping a resource removes the references to it, which may invalidate others.
         values = {name: values[name] for name in good}
 
 
 def _renamed(value: Json, renamed: Mapping[str, str]) -> Json:
     text = _UUID.sub(lambda one: renamed.get(one[0], one[0]), msgspec.json.encode(value).decode())
     found: Json = msgspec.json.decode(text)
-    # Nobody has checked that it is what a profile asks for.
+    # Profile conformance has not been checked.
     found.get("meta", {}).pop("profile", None)
     if found["resourceType"] == "Patient":
         _mark_record_number(found)
@@ -96,7 +96,7 @@ def _renamed(value: Json, renamed: Mapping[str, str]) -> Json:
 
 def _with_labels(value: Json, found: Scanned) -> Json:
     if value["resourceType"] == "Patient":
-        return value  # who somebody is: each chart that is opened says it
+        return value  # The Patient stays unlabelled, because every chart needs it.
     value = labelled(value, found.confidentiality)
     if not found.sensitivities:
         return value
@@ -106,7 +106,7 @@ def _with_labels(value: Json, found: Scanned) -> Json:
 
 
 def _mark_record_number(patient: Json) -> None:
-    """CDA gives numbers no type. The first that its institution gave is the patient's record number there."""
+    """Mark the first non-national identifier as the medical record number, because CDA identifiers have no type."""
     for one in patient.get("identifier", []):
         system = one.get("system", "")
         if "value" in one and system and not _NATIONAL.fullmatch(system):
@@ -115,7 +115,7 @@ def _mark_record_number(patient: Json) -> None:
 
 
 def _closed(value: Any, names: Mapping[str, Any]) -> Any:
-    """Without references to what does not go in; what they say in words stays."""
+    """Remove references to resources that are not imported, keeping their display text."""
     if isinstance(value, list):
         return [one for one in (_closed(item, names) for item in value) if one not in ({}, [])]
     if not isinstance(value, dict):

@@ -1,8 +1,7 @@
-"""One pass over a clinical document before anything builds a tree of it: whether it is sound XML within limits, and
-what it says of how confidential it is.
+"""Stream through a CDA document to check its XML and limits, and to collect its privacy labels.
 
-The strictest confidentiality of any part counts for all that is made of the document, and so does every label of
-sensitivity (DS4P): what a converter makes no longer tells from which section it came.
+The strictest confidentiality code and all DS4P sensitivity labels apply to every converted resource, because
+conversion loses the link to the source section.
 
 Sources: HL7 CDA R2; HL7 Implementation Guide: Data Segmentation for Privacy, part 2.
 """
@@ -20,28 +19,28 @@ NAMESPACE: Final = "urn:hl7-org:v3"
 ROOT: Final = "ClinicalDocument"
 ELEMENTS_MAX: Final = 1_000_000
 DEPTH_MAX: Final = 100
-"""A document of the deepest sections nests some forty."""
+"""The deepest real documents nest about forty levels."""
 
 _STRICTER: Final = {"R": 1, "V": 2}
 _PRIVACY: Final = re.compile(r"2\.16\.840\.1\.113883\.3\.3251\.1\..*")
-"""Templates of DS4P: what labels an entry or a section."""
+"""Matches the DS4P templates that label an entry or section."""
 _SENSITIVITIES: Final = "2.16.840.1.113883.5.4"
 _CODE: Final = re.compile(r"[A-Z]{2,12}")
 
 
 @dataclass(slots=True)
 class Scanned:
-    """What a document says of itself."""
+    """A document's privacy labels and number of patients."""
 
     confidentiality: str = ""
-    """`R` or `V`, where any part says it."""
+    """The strictest code, `R` or `V`, on any part, or empty."""
     sensitivities: set[str] = field(default_factory=set)
-    """Codes of v3-ActCode, as `HIV`."""
+    """v3-ActCode sensitivity codes such as `HIV`."""
     patients: int = 0
 
 
 def scan(text: bytes) -> Scanned:
-    """Go through a document in UTF-8. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+    """Scan a UTF-8 document. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
     scanner = _Scanner()
     parse(parser_for(scanner.begin, scanner.end), text)
     return scanner.found
@@ -52,13 +51,15 @@ class _Scanner:
         self.found = Scanned()
         self._count = 0
         self._open: list[bool] = []
-        """For each element around: whether it is a label of DS4P."""
+        """For each open element, whether it is a DS4P label."""
 
     def begin(self, name: str, attributes: dict[str, str]) -> None:
         space, _, local = name.rpartition("|")
         self._count += 1
         if not self._open and (space, local) != (NAMESPACE, ROOT):
-            raise Refused("bundle.not_xml", f"{local:.40} is no clinical document of {NAMESPACE}")
+            raise Refused(
+                "bundle.not_xml", f"{local:.40} is not a ClinicalDocument in the namespace {NAMESPACE}"
+            )
         if self._count > ELEMENTS_MAX:
             raise Refused("bundle.oversized", f"the document has more than {ELEMENTS_MAX} elements")
         if len(self._open) == DEPTH_MAX:

@@ -1,6 +1,5 @@
-"""HL7 v2 messages (ADT, ORU, MDM, VXU and others) as a form of health records.
+"""The reader for HL7 v2 messages (ADT, ORU, MDM, VXU and others).
 
-    framing.py  the file in messages  ->  fields.py  a message's fields  ->  admissions, results, documents  ->  FHIR
-
-The library `hl7` takes messages apart. Each message stays whole beside what was made of it.
+`framing` splits a file into messages, `fields` parses them with the `hl7` library, and `messages` converts them to
+FHIR. Each original message is stored with its converted resources.
 """

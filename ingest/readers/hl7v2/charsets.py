@@ -1,4 +1,4 @@
-"""The character set that a message names in MSH-18 (HL7 table 0211), as Python calls it."""
+"""Decode a message with the character set in MSH-18 (HL7 table 0211)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from consilium.ledger.errors import Refused
 
 _UNICODE: Final = "utf-8"
 _FALLBACK: Final = "cp1252"
-"""What Western systems write that name nothing."""
+"""The usual encoding of Western systems that leave MSH-18 empty."""
 _NAMED: Final = {
     "": _UNICODE,
     "ASCII": _UNICODE,
@@ -36,22 +36,24 @@ _ISO: Final = re.compile(r"(?:ISO)?8859(1[0-6]|[1-9])")
 
 
 def decoded(raw: bytes, named: str) -> tuple[str, bool]:
-    """The text of a message, and whether its character set was guessed, because none is named and it is not UTF-8.
+    """Decode a message. Also return whether the encoding was guessed, because none is declared and it is not UTF-8.
 
-    Raises Refused `bundle.not_utf8` for a character set that is not known, or that the text is not in.
+    Raises:
+        Refused: `bundle.not_utf8` if the declared character set is unknown or does not match the text.
     """
     plain = re.sub(r"[^A-Z0-9]", "", named.upper())
     iso = _ISO.fullmatch(plain)
     encoding = f"iso8859-{iso[1]}" if iso else _NAMED.get(plain)
     if encoding is None:
         if raw.isascii() and b"\x1b" not in raw:
-            return raw.decode("ascii"), False  # it is the same in all of them
-        raise Refused("bundle.not_utf8", f"MSH-18 names a character set that is not known: {shown(named)}")
+            return raw.decode("ascii"), False  # Plain ASCII is the same in every character set.
+        raise Refused("bundle.not_utf8", f"MSH-18 names an unknown character set: {shown(named)}")
     try:
         return raw.decode(encoding), False
     except UnicodeError:
         if plain:
             raise Refused(
-                "bundle.not_utf8", f"MSH-18 says {shown(named)}, and the text is not that"
+                "bundle.not_utf8",
+                f"MSH-18 declares {shown(named)}, but the text is not in that character set",
             ) from None
         return raw.decode(_FALLBACK, "replace"), True

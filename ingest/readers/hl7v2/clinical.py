@@ -1,10 +1,10 @@
-"""What segments say of a patient's health, as FHIR: results, visits, diagnoses, allergies, vaccinations, documents.
+"""Convert clinical HL7 v2 segments to FHIR: results, visits, diagnoses, allergies, vaccinations and documents.
 
-A code that FHIR fixes and the message does not have is never guessed: what has no place in FHIR is left to the
-original. Each function gives a resource without its patient.
+Missing codes are never guessed, and data without a FHIR equivalent stays in the original only. The caller adds the
+patient reference.
 
-Sources: HL7 v2.5.1 chapters 3 (PV1, AL1), 4 (RXA), 6 (DG1), 7 (OBR, OBX), 9 (TXA); the tables 0004, 0078, 0085, 0123,
-0127, 0128, 0271 of HL7.
+Sources: HL7 v2.5.1 chapters 3 (PV1, AL1), 4 (RXA), 6 (DG1), 7 (OBR, OBX), 9 (TXA); HL7 tables 0004, 0078, 0085,
+0123, 0127, 0128 and 0271.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ _ENCAPSULATED: Final = "ED"
 
 
 def observation(obx: Segment, notes: Sequence[Segment], taken: str | None, zone: str) -> Json | None:
-    """A result; None where it does not say what was observed."""
+    """Convert an OBX to an Observation, or return None if it has no code or holds an attachment."""
     code = concept(obx, 3)
     if code is None or obx.text(2) == _ENCAPSULATED:
         return None
@@ -121,7 +121,7 @@ def observation(obx: Segment, notes: Sequence[Segment], taken: str | None, zone:
 
 
 def report(obr: Segment, results: Sequence[str], zone: str) -> Json | None:
-    """A report of results."""
+    """Convert an OBR to a DiagnosticReport, or return None if it has no code."""
     code = concept(obr, 4)
     if code is None:
         return None
@@ -137,12 +137,12 @@ def report(obr: Segment, results: Sequence[str], zone: str) -> Json | None:
 
 
 def taken(obr: Segment, zone: str) -> str | None:
-    """When the specimen was taken, or it was observed."""
+    """Return the observation or specimen collection time (OBR-7)."""
     return moment(obr.text(7), zone)
 
 
 def visit(pv1: Segment, event: str, zone: str) -> Json | None:
-    """A visit, as it stood when the message was sent; None where the message only fills in the segment."""
+    """Convert a PV1 to an Encounter, or return None if it has neither a known patient class nor a visit number."""
     kind, number = pv1.text(2).upper(), identifier(pv1, 19)
     if kind not in _VISITS and number is None:
         return None
@@ -170,7 +170,7 @@ def visit(pv1: Segment, event: str, zone: str) -> Json | None:
 
 
 def diagnosis(dg1: Segment, zone: str) -> Json | None:
-    """A diagnosis."""
+    """Convert a DG1 to a Condition, or return None if it has no diagnosis."""
     code = concept(dg1, 3)
     if code is None and dg1.text(4):
         code = {"text": dg1.text(4)}
@@ -195,7 +195,7 @@ def diagnosis(dg1: Segment, zone: str) -> Json | None:
 
 
 def allergy(al1: Segment) -> Json | None:
-    """An allergy or intolerance."""
+    """Convert an AL1 to an AllergyIntolerance, or return None if it has no allergen."""
     code = concept(al1, 3)
     if code is None:
         return None
@@ -213,7 +213,7 @@ def allergy(al1: Segment) -> Json | None:
 
 
 def vaccination(rxa: Segment, zone: str) -> Json | None:
-    """A vaccination, given or not."""
+    """Convert an RXA to an Immunization, whether given or not, or return None if it lacks a vaccine or date."""
     code, given = concept(rxa, 5), moment(rxa.text(3), zone)
     if code is None or given is None:
         return None
@@ -230,7 +230,7 @@ def vaccination(rxa: Segment, zone: str) -> Json | None:
 
 
 def document(txa: Segment, contents: Sequence[Segment], zone: str) -> Json | None:
-    """A document with its text, or the file that is in the message."""
+    """Convert a TXA and its OBX contents to a DocumentReference, or return None if there is no content."""
     attachments = []
     text = joined(_said(one) for one in contents if one.text(2) != _ENCAPSULATED)
     if text:
@@ -253,7 +253,7 @@ def document(txa: Segment, contents: Sequence[Segment], zone: str) -> Json | Non
 
 
 def _result(obx: Segment, zone: str) -> Json:
-    """`value[x]`, as far as FHIR can say it as HL7 does."""
+    """Convert OBX-5 to `value[x]`, falling back to a string if FHIR has no equivalent type."""
     kind = obx.text(2).upper()
     if kind == "NM" and (number := _quantity(obx.text(5), obx)) is not None:
         return {"valueQuantity": number}
@@ -297,12 +297,12 @@ def _interpretation(code: str) -> Json | None:
 
 
 def _order_number(obr: Segment, field: int) -> Json | None:
-    """Who placed or filled the order, and its number (EI)."""
+    """Return a placer or filler order number (EI) as an Identifier."""
     return {"value": obr.text(field)} if obr.text(field) else None
 
 
 def _attached(obx: Segment) -> Json | None:
-    """A file within a message (ED), where it is in base64."""
+    """Convert base64-encoded encapsulated data (ED) to an Attachment, or return None."""
     if obx.text(5, 4).lower() != "base64":
         return None
     data = re.sub(r"\s", "", obx.whole(5, 1, 5))

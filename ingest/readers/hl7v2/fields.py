@@ -1,9 +1,9 @@
-"""The fields of a message, as the library `hl7` takes it apart, and what they say in FHIR.
+"""Access HL7 v2 fields with the `hl7` library, and convert HL7 data types to FHIR.
 
-A field that is absent, empty or `""` (HL7's word for "delete it") is an empty text. Dates keep the precision that they
-have; a time without a zone is kept to its day, since FHIR wants to know which hour it was.
+An absent field, an empty one and `""` (HL7's delete marker) all read as an empty string. Dates keep their
+precision. A time without a zone is reduced to its date, because FHIR requires a zone.
 
-Sources: HL7 v2.5.1 chapter 2A (data types); the tables 0001, 0203, 0396 of HL7.
+Sources: HL7 v2.5.1 chapter 2A (data types); HL7 tables 0001, 0203 and 0396.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import hl7
 from consilium.ingest.readers.converted import Json
 from consilium.ledger.errors import Refused
 
-# The library writes what it cannot decode to the log, with the text around it: a patient's.
+# The library logs undecodable text with its context, which is patient data.
 hl7.util.logger.disabled = hl7.containers.logger.disabled = True
 
 _DELETED: Final = '""'
@@ -55,20 +55,20 @@ _SYSTEMS: Final[Mapping[str, str]] = {
     "ATC": "http://www.whocc.no/atc",
     "WC": "http://www.whocc.no/atc",
 }
-"""HL7's names for code systems (table 0396), and what systems write in their place."""
+"""Maps HL7 code system names (table 0396) and common variants to URIs."""
 _TABLE: Final = re.compile(r"HL7(\d{4})")
 IDENTIFIER_TYPES: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 
 
 class Segment:
-    """One segment. Fields, repetitions and components count from 1, as HL7 counts them."""
+    """One segment. Fields, repetitions and components are numbered from 1, as in HL7."""
 
     def __init__(self, parsed: hl7.Segment) -> None:
         self._parsed = parsed
         self.name = str(parsed[0])
 
     def text(self, field: int, component: int = 1, repetition: int = 1, part: int = 1) -> str:
-        """A value, without escapes."""
+        """Return an unescaped value, or an empty string."""
         found = self._parsed[field] if field < len(self._parsed) else ""
         for number in (repetition, component, part):
             if isinstance(found, str):
@@ -78,7 +78,7 @@ class Segment:
         return self._plain(found)
 
     def whole(self, field: int, repetition: int = 1, component: int = 0) -> str:
-        """A text with all that looks like separators in it: many systems do not escape them."""
+        """Return a field or component including any separators in it, because many systems do not escape them."""
         found = self._parsed[field] if field < len(self._parsed) else ""
         if not isinstance(found, str):
             found = found[repetition - 1] if repetition <= len(found) else ""
@@ -90,7 +90,7 @@ class Segment:
         return self._plain(found)
 
     def count(self, field: int) -> int:
-        """How often a field occurs."""
+        """Return the number of repetitions of a field."""
         return len(self._parsed[field]) if field < len(self._parsed) and str(self._parsed[field]) else 0
 
     def _plain(self, found: Any) -> str:
@@ -105,20 +105,23 @@ class Segment:
 
 
 def parsed(text: str) -> list[Segment]:
-    """The segments of a message. Raises Refused `bundle.bad_message`."""
+    """Parse a message into segments. Raises Refused `bundle.bad_message`."""
     try:
         return [Segment(one) for one in hl7.parse(text) if str(one)]
     except (hl7.HL7Exception, ValueError, IndexError, AssertionError) as error:
-        raise Refused("bundle.bad_message", f"the message cannot be taken apart: {error:.100}") from None
+        raise Refused("bundle.bad_message", f"the message cannot be parsed: {error:.100}") from None
 
 
 def without_empty(**members: Any) -> Json:
-    """An object without the members that say nothing."""
+    """Build a JSON object, omitting empty values."""
     return {name.rstrip("_"): value for name, value in members.items() if value not in (None, "", [], {})}
 
 
 def moment(text: str, zone: str = "") -> str | None:
-    """A FHIR dateTime; None where the text is no date. `zone` is the message's own, as in `+0100`."""
+    """Convert an HL7 timestamp to a FHIR dateTime, or None if invalid.
+
+    `zone` is the default offset, such as `+0100`.
+    """
     found = _TIME.fullmatch(_SPACE.sub("", text))
     if found is None:
         return None
@@ -135,19 +138,19 @@ def moment(text: str, zone: str = "") -> str | None:
 
 
 def day(text: str) -> str | None:
-    """A FHIR date."""
+    """Convert an HL7 timestamp to a FHIR date, or None if invalid."""
     found = moment(text)
     return None if found is None else found[:10]
 
 
 def zone_of(text: str) -> str:
-    """The time zone that a time names; empty without one."""
+    """Return a timestamp's UTC offset, or an empty string."""
     found = _TIME.fullmatch(_SPACE.sub("", text))
     return "" if found is None else found["zone"] or ""
 
 
 def concept(segment: Segment, field: int, repetition: int = 1) -> Json | None:
-    """A code with its names (CE, CWE), of up to two systems."""
+    """Convert a CE or CWE field to a CodeableConcept with up to two codings, or None if it is empty."""
     codings = []
     for first in (1, 4):
         code, display, system = (segment.text(field, first + one, repetition) for one in range(3))
@@ -156,13 +159,13 @@ def concept(segment: Segment, field: int, repetition: int = 1) -> Json | None:
             codings.append(without_empty(system=system_of(system), code=code, display=display))
     said = segment.text(field, 9, repetition) or segment.text(field, 2, repetition)
     text = said or segment.text(field, 5, repetition) or segment.text(field, 1, repetition)
-    # A word in the place of the code is a text, and is judged as one.
+    # A phrase in the code position is treated as text, also for classification.
     codings = [one for one in codings if one.get("system") or one.get("display") or " " not in one["code"]]
     return without_empty(coding=codings, text=text) or None
 
 
 def system_of(name: str) -> str | None:
-    """The URI of a code system; None for a system that only the sender knows."""
+    """Return a code system's URI, or None for a local system."""
     plain = name.strip().upper()
     table = _TABLE.fullmatch(plain)
     if table is not None:
@@ -173,8 +176,7 @@ def system_of(name: str) -> str | None:
 
 
 def authority(segment: Segment, field: int, component: int, repetition: int = 1) -> str | None:
-    """The URI of who gives such numbers (HD): its universal id, else a name that only means something between sender
-    and receiver."""
+    """Convert an assigning authority (HD) to a URI, preferring its universal id to its local name."""
     name, universal = (segment.text(field, component, repetition, part) for part in (1, 2))
     for one in (universal, name):
         if _OID.fullmatch(one):
@@ -187,12 +189,12 @@ def authority(segment: Segment, field: int, component: int, repetition: int = 1)
 
 
 def named_authority(name: str) -> str | None:
-    """The URI of who is known by a name alone."""
+    """Return a URI for an assigning authority that has only a local name."""
     return f"urn:hl7v2:{re.sub(r'[^A-Za-z0-9._-]', '-', name)}" if name else None
 
 
 def identifier(segment: Segment, field: int, repetition: int = 1) -> Json | None:
-    """A number with who gives it (CX)."""
+    """Convert a CX field to an Identifier, or None if it is empty."""
     value = segment.text(field, 1, repetition)
     if not value:
         return None
@@ -204,10 +206,10 @@ def identifier(segment: Segment, field: int, repetition: int = 1) -> Json | None
 
 
 def each(segment: Segment, field: int) -> Iterator[int]:
-    """The repetitions of a field."""
+    """Return the repetition numbers of a field."""
     return iter(range(1, segment.count(field) + 1))
 
 
 def joined(lines: Iterable[str]) -> str:
-    """Texts, each on its line."""
+    """Join the non-empty lines with newlines."""
     return "\n".join(line for line in lines if line)

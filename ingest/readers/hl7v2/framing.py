@@ -1,8 +1,7 @@
-"""Where each message of a file begins and ends.
+"""Split a file into HL7 v2 messages.
 
-Files come as a system logged or exported them: one message or many, in the frames of MLLP, in batches with headers and
-trailers, with segments that end in CR, LF or both. The pieces that are found here are the whole file, byte for byte:
-what stands between two messages belongs to the one before.
+Files may use MLLP frames, batch headers and trailers, and CR, LF or CRLF line endings. The pieces add up to the
+whole file: bytes between two messages belong to the earlier one.
 
 Sources: HL7 v2.5.1 chapter 2 (2.10.3, batch protocol); MLLP release 1.
 """
@@ -22,7 +21,7 @@ MESSAGE_BYTES_MAX: Final = ORIGINAL_BYTES_MAX
 
 _START: Final = re.compile(rb"(?:(?<=[\r\n\x1c])|\A[\s\xef\xbb\xbf]*)\x0b?MSH(?=[^\w\s])")
 _START_BYTES: Final = 8
-"""A beginning is recognised by so many bytes, the one before it included."""
+"""The number of bytes needed to recognise a message's start, including the preceding byte."""
 _LINE_END: Final = re.compile(rb"\r\n|\r|\n")
 _NAME: Final = re.compile(rb"[A-Z][A-Z0-9]{2}")
 _HEADER: Final = b"MSH"
@@ -37,8 +36,11 @@ _FIELDS_MIN: Final = {
     b"TXA": 17,
     b"RXA": 6,
 }
-"""Up to which field each segment goes where nothing is missing. What many systems leave out at its end does not count;
-the value of a result does, which cut short would be another one."""
+"""The last field that each complete segment must have.
+
+Commonly omitted trailing fields are not required, but a result's value is, because a truncated value would be
+wrong.
+"""
 _SEGMENTS_MIN: Final = {b"ADT": b"PID", b"ORU": b"OBX", b"MDM": b"TXA", b"VXU": b"RXA"}
 _AROUND: Final = frozenset({b"FHS", b"BHS", b"BTS", b"FTS"})
 _FRAME_START, _FRAME_END = b"\x0b", b"\x1c"
@@ -46,30 +48,32 @@ _FRAME_START, _FRAME_END = b"\x0b", b"\x1c"
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """One message: its bytes with all that stands around it, the line on which it begins, and its segments."""
+    """One message: its raw bytes including framing, its first line number, and its segments."""
 
     raw: bytes = field(repr=False)
     line: int
     segments: tuple[bytes, ...] = field(repr=False)
     around: tuple[bytes, ...] = field(default=(), repr=False)
-    """Headers and trailers of batches; `MSH` stands for the message itself."""
+    """Batch headers and trailers, with `MSH` marking the message's position among them."""
     joined: int = 0
-    """So many lines are no segments, and were read as the rest of the segment before."""
+    """The number of non-segment lines that were appended to the previous segment."""
 
     @property
     def is_cut(self) -> bool:
-        """Whether its frame begins and never ends."""
+        """Whether the message has an MLLP start character but no end character."""
         return _FRAME_START in self.raw and _FRAME_END not in self.raw
 
     @property
     def ends(self) -> bool:
-        """Whether its last segment ends as segments do."""
+        """Whether the last segment is terminated."""
         return self.raw.endswith((b"\r", b"\n", _FRAME_END))
 
     @property
     def breaks_off(self) -> bool:
-        """Whether it does not, and lacks what it must have. Editors take the last end of a line away, too: then all is
-        there."""
+        """Whether the message is truncated: unterminated and also incomplete.
+
+        Editors may strip only the last line ending.
+        """
         if self.ends or not self.segments:
             return False
         separator = self.segments[0][3:4]
@@ -80,7 +84,7 @@ class Message:
 
 
 def messages(text: IO[bytes]) -> Iterator[Message]:
-    """The messages from here to the end. Raises Refused `bundle.oversized` for one that is too large."""
+    """Yield the messages in a stream. Raises Refused `bundle.oversized` if one is too large."""
     line = 1
     for raw in _pieces(text):
         yield _message(raw, line)
@@ -88,7 +92,7 @@ def messages(text: IO[bytes]) -> Iterator[Message]:
 
 
 def _pieces(text: IO[bytes]) -> Iterator[bytes]:
-    """Slices of the text, each beginning where a message does; the first has all that is before it too."""
+    """Yield the raw bytes of each message. The first piece includes any leading bytes."""
     buffer = bytearray()
     searched = 0
     is_first = True
@@ -107,7 +111,7 @@ def _pieces(text: IO[bytes]) -> Iterator[bytes]:
             return
         del buffer[:begins]
         _bound(len(buffer))
-        # What has been looked at is not looked at again, but for what a beginning may need.
+        # Resume the search at the end, with enough overlap for a split start marker.
         searched = max(len(buffer) - _START_BYTES, 1)
 
 
@@ -133,7 +137,7 @@ def _message(raw: bytes, line: int) -> Message:
             segments.append(one[max(one.find(_HEADER), 0) :])
             around.append(_HEADER)
         elif not (_NAME.fullmatch(name) and one[3:4] in (b"", segments[0][3:4])):
-            # A text with line breaks of its own, which some systems do not escape.
+            # This continues a text whose line breaks the sender did not escape.
             segments[-1] += b"\n" + one
             joined += 1
         else:
@@ -142,7 +146,7 @@ def _message(raw: bytes, line: int) -> Message:
 
 
 def _lines(raw: bytes) -> Iterator[bytes]:
-    """Segments end in CR, as HL7 says, or in whatever a system or an editor made of it."""
+    """Yield the non-empty lines without MLLP framing, accepting any line ending."""
     for one in _LINE_END.split(raw):
         plain = one.strip(b"\x0b\x1c")
         if plain.strip():

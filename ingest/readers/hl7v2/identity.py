@@ -1,8 +1,7 @@
-"""By what a sender's later messages name the same thing again: a visit, a result of an order, an allergy.
+"""Derive stable keys for visits, results, allergies and documents across a sender's messages.
 
-In a file, what was made of a message is told apart by its place. Where messages come one at a time, a corrected result
-must be known as the one before. HL7 v2 has no ids as FHIR has, but numbers that the sender gives, and lists that a
-message repeats as they stand.
+HL7 v2 has no resource ids, but a corrected result must be matched to its earlier version. The keys use the sender's
+order, visit and document numbers, and the codes in repeated lists.
 
 Sources: HL7 v2.5.1 chapters 3 (PV1-19), 4 (ORC-2, ORC-3), 6 (DG1-20), 7 (OBR-2, OBR-3, OBR-26, OBX-3, OBX-4), 9
 (TXA-12).
@@ -18,8 +17,10 @@ Words = tuple[str, ...]
 
 
 class About(NamedTuple):
-    """What a resource is about: `topic` is an order, a visit, a list, and `name` what it is in there. `is_list` says
-    that a message which has the topic has all of it: what it leaves out stands no more."""
+    """A resource's key: its `topic` (an order, visit or list) and its `name` within the topic.
+
+    `is_list` means that each message carries the whole topic, so omitted items are retracted.
+    """
 
     topic: Words
     name: Words = ()
@@ -27,7 +28,7 @@ class About(NamedTuple):
 
 
 def visit(segments: list[Segment]) -> Words:
-    """The visit that a message is about: its number, else when it began, else only this message knows."""
+    """Return a visit's key: its number, or else its start time, or else the message's key."""
     for one in segments:
         if one.name == "PV1":
             if one.text(19):
@@ -38,13 +39,15 @@ def visit(segments: list[Segment]) -> Words:
 
 
 def message(header: Segment) -> Words:
-    """The message itself."""
+    """Return a message's key: its control ID and timestamp."""
     return (header.text(10), header.text(7))
 
 
 def order(header: Segment, common: Segment | None, detail: Segment | None) -> Words:
-    """An order and the examination in it: by the laboratory's number, else by that of who ordered. Small laboratories
-    begin at 1 each day, so the day belongs to it."""
+    """Return the key of an order and test, preferring the filler's number to the placer's.
+
+    The key includes the date, because small laboratories restart their numbering daily.
+    """
     examined = (
         ("", "", "")
         if detail is None
@@ -60,7 +63,7 @@ def order(header: Segment, common: Segment | None, detail: Segment | None) -> Wo
 
 
 def in_a_list(one: Segment, stay: Words) -> About:
-    """A diagnosis or an allergy: ADT messages repeat all of them."""
+    """Return the key of a diagnosis or allergy, which ADT messages send as complete lists."""
     if one.name == "DG1":
         said = one.text(20) or one.text(3) or one.text(3, 2) or one.text(4)
         return About(("diagnoses", *stay), (said,), is_list=True)
@@ -68,17 +71,17 @@ def in_a_list(one: Segment, stay: Words) -> About:
 
 
 def result(one: Segment, topic: Words) -> About:
-    """A result among those of its order."""
+    """Return a result's key within its order."""
     return About(topic, (one.text(3) or one.text(3, 2), one.text(4)))
 
 
 def vaccination(one: Segment, common: Segment | None) -> About:
-    """A vaccination: by its number, else by day and vaccine."""
+    """Return a vaccination's key: its order number, or else its date and vaccine."""
     number = "" if common is None else common.text(3) or common.text(2)
     said = (number,) if number not in ("", "9999") else (one.text(3)[:8], one.text(5))
     return About(("vaccination", *said))
 
 
 def document(number: str, header: Segment) -> Words:
-    """A document, by its own number."""
+    """Return a document's key: its number, or else the message's key."""
     return ("document", number) if number else ("document of", *message(header))

@@ -1,7 +1,6 @@
-"""What ADT messages say of two patients: that they were merged, linked or parted, or that records changed hands.
+"""Extract patient merge, link, unlink and move events from ADT messages.
 
-A message is one system's word, and wrong merges are common enough to have messages that undo them. So each becomes a
-claim, for a person to judge.
+They are only reported for an operator to verify, because wrong merges are common.
 
 Source: HL7 v2.5.1 chapter 3 (events A18 to A51).
 """
@@ -23,7 +22,7 @@ EVENTS: Final = _ONE | _TWO | _MOVED
 
 
 def claims(message: Read, place: str) -> Iterator[Claim]:
-    """The claims of a message: one for each MRG, or for two PID."""
+    """Yield a message's merge assertions: one per MRG segment, or per pair of PID segments."""
     if message.kind != "ADT" or message.event not in EVENTS:
         return
     says: Literal["one", "two", "moved"] = (

@@ -1,4 +1,4 @@
-"""One message: its header, its segments, and what is made of them."""
+"""Parse one HL7 v2 message and convert it to FHIR resources."""
 
 from __future__ import annotations
 
@@ -18,53 +18,53 @@ from consilium.ledger.errors import Refused
 
 _HEADER_BYTES_MIN: Final = 8
 _OF_PATIENT: Final = frozenset({"AllergyIntolerance", "Immunization"})
-"""These say `patient`, where others say `subject`."""
+"""The types that reference the patient in `patient` instead of `subject`."""
 _CONFIDENTIAL: Final = {"DG1": 18, "PD1": 12}
-"""Where segments say that they are confidential: Y."""
+"""The field in each segment in which Y marks it as confidential."""
 _DOCUMENT_SECRECY: Final = 18
 _CHARSET: Final = 18
 SNAPSHOTS: Final[Mapping[str, bool]] = {"AL1": False, "DG1": True, "PV1": True}
-"""What an ADT message repeats as it stands, whatever happened; and whether it does so for each visit."""
+"""The segments that ADT messages repeat as snapshots, and whether each is per visit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """A message whose fields can be asked. `is_guessed` says that nothing names its character set."""
+    """A parsed message. `is_guessed` means that its character set was guessed."""
 
     segments: Sequence[Segment]
     is_guessed: bool
 
     @property
     def kind(self) -> str:
-        """`ADT`, `ORU`."""
+        """The message type, such as `ADT` or `ORU`."""
         return self.segments[0].text(9).upper()
 
     @property
     def event(self) -> str:
-        """`A40`."""
+        """The trigger event, such as `A40`."""
         return self.segments[0].text(9, 2).upper()
 
     @property
     def sender(self) -> str:
-        """The sending facility, else the application."""
+        """The sending facility, or else the sending application."""
         return self.segments[0].text(4) or self.segments[0].text(3)
 
     @property
     def zone(self) -> str:
-        """The sender's time zone."""
+        """The sender's UTC offset, from MSH-7."""
         return zone_of(self.segments[0].text(7))
 
     def all(self, name: str) -> list[Segment]:
-        """The segments of a name."""
+        """Return the segments with this name."""
         return [one for one in self.segments if one.name == name]
 
     def visit(self) -> str:
-        """The number of the visit that it is about; empty without one."""
+        """Return the visit number, or an empty string."""
         found = self.all("PV1")
         return found[0].text(19) if found else ""
 
     def confidentiality(self) -> str:
-        """`R` or `V` where a part of the message says so."""
+        """Return the strictest confidentiality code in the message (`R` or `V`), or an empty string."""
         said = {one.text(_DOCUMENT_SECRECY).upper() for one in self.all("TXA")} & {"R", "V"}
         for name, field in _CONFIDENTIAL.items():
             if any(one.text(field).upper() == "Y" for one in self.all(name)):
@@ -73,15 +73,17 @@ class Read:
 
 
 def read(message: Message, encoding: str, wanted: frozenset[str] | None = None) -> Read:
-    """Take a message apart, or those segments of it that are wanted. `encoding` is what the file turned out to be in:
-    if that is not UTF-8 or may be anything, it counts, and not what the message says. Raises Refused
-    `bundle.bad_message`, `bundle.not_utf8`."""
+    """Parse a message, or only its `wanted` segments. A file `encoding` other than UTF-8 overrides MSH-18.
+
+    Raises:
+        Refused: `bundle.bad_message` or `bundle.not_utf8`.
+    """
     header = message.segments[0]
     if len(header) < _HEADER_BYTES_MIN or header[3:4] not in header[4:]:
-        raise Refused("bundle.bad_message", "the message has no whole header (MSH): it may be cut off")
+        raise Refused("bundle.bad_message", "the message header (MSH) is incomplete: it may be cut off")
     fields = header.split(header[3:4])
     if len(fields) < 9 or not re.match(rb"[A-Za-z]{3}", fields[8]):
-        raise Refused("bundle.bad_message", "MSH-9 does not say what the message is: it may be cut off")
+        raise Refused("bundle.bad_message", "MSH-9 has no message type: the message may be cut off")
     sets = fields[_CHARSET - 1].decode("ascii", "replace") if len(fields) >= _CHARSET else ""
     charset = next((one for one in reversed(sets.split(chr(header[5]))) if one.strip()), "")
     charset = charset if encoding == "utf-8" else ""
@@ -91,12 +93,14 @@ def read(message: Message, encoding: str, wanted: frozenset[str] | None = None) 
 
 
 Naming = Callable[[Json, About], tuple[Json, str]]
-"""Gives a resource its name, by what it is about."""
+"""Assigns a resource its reference, given its key."""
 
 
 class Maker:
-    """Makes the resources of one message, about the patient of that name. Their names are those of the file's parts,
-    unless there is a `naming`."""
+    """Converts one message to resources that reference `patient`.
+
+    Names derive from `place` unless `naming` is given.
+    """
 
     def __init__(
         self, message: Read, patient: str, base: uuid.UUID, place: str, naming: Naming | None = None
@@ -111,8 +115,10 @@ class Maker:
         self._count = 0
 
     def made(self, stands: Callable[[str], bool]) -> Iterator[Resource]:
-        """All resources but the patient. `stands` says whether what an ADT message says of these segments is the last
-        word on them."""
+        """Yield all resources except the Patient.
+
+        `stands` returns whether this is the latest snapshot of a segment type.
+        """
         zone, event = self._message.zone, self._message.event
         if self._message.kind == "MDM":
             yield from self._document(zone)
@@ -155,7 +161,7 @@ class Maker:
                     yield self._resource(value, identity.vaccination(one, common))
 
     def _results(self, zone: str) -> Iterator[Resource]:
-        """Results, each group with its report, and comments with what they are about."""
+        """Yield the observations with their notes, and a report for each order."""
         common: Segment | None = None
         order: Segment | None = None
         waiting: list[tuple[Segment, list[Segment]]] = []

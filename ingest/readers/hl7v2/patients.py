@@ -1,4 +1,4 @@
-"""Whom a message is about: PID as a Patient.
+"""Convert a PID segment to a FHIR Patient.
 
 Sources: HL7 v2.5.1 chapter 3 (PID); FHIR R4 patient.html.
 """
@@ -34,17 +34,17 @@ _MEDICAL_RECORD, _INTERNAL = "MR", "PI"
 _NUMBERS: Final = 3
 _FORMER_NUMBERS: Final = (1,)
 _OLDER_NUMBERS: Final = (2, 4)
-"""Where the number stands in versions before 2.3.1."""
+"""The PID fields that hold the identifier before HL7 v2.3.1."""
 
 
 def key(numbers: Sequence[Json]) -> tuple[str, str] | None:
-    """What tells this patient from the others of the file: the record number; None without one."""
+    """Return the system and value of the medical record number, or else of the first identifier, or None."""
     best = next((one for one in numbers if _type(one) == _MEDICAL_RECORD), next(iter(numbers), None))
     return None if best is None else (str(best.get("system", "")), str(best["value"]))
 
 
 def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
-    """The Patient, who has these numbers."""
+    """Build a Patient from a PID segment and its identifiers."""
     names = [name for repetition in each(pid, 5) if (name := _name(pid, repetition))]
     died, when = pid.text(30).upper(), moment(pid.text(29))
     return without_empty(
@@ -66,10 +66,10 @@ def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
 
 
 def numbers(segment: Segment, sender: str) -> list[Json]:
-    """The patient's numbers, by PID or MRG.
+    """Return the identifiers in a PID or MRG segment.
 
-    The first is the institution's own for the patient, and many systems neither say so nor who gives it: then it is the
-    sender.
+    An untyped first identifier is taken as the medical record number, and the sender as the default assigning
+    authority.
     """
     fields = (
         _FORMER_NUMBERS

@@ -1,6 +1,6 @@
-"""HL7 v2 as a form of health records: a chart for each patient of the file, and each message whole beside it.
+"""Read a file of HL7 v2 messages into FHIR resources, keeping each original message.
 
-The file is read twice: what is made of a message depends on the later ones (`survey.py`).
+The file is read twice, because later messages affect the conversion of earlier ones (`survey.py`).
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from consilium.ledger.errors import Refused
 MEDIA_TYPE: Final = "x-application/hl7-v2+er7"
 _BEGINNINGS: Final = ("MSH", "FHS", "BHS")
 _NOBODYS: Final = frozenset({"ACK", "MFN", "MFK", "MFQ", "NMD", "QCN"})
-"""Messages between systems, about no patient."""
+"""System message types that have no patient."""
 
 
 class Hl7v2:
-    """See the module."""
+    """The reader for HL7 v2."""
 
     name: Final = "HL7 v2"
 
     def is_form_of(self, content: Content) -> bool:
-        """Whether it begins with the header of a message, a batch or a file."""
+        """Return whether the content starts with an MSH, BHS or FHS segment."""
         begins = content.beginning.lstrip("\x0b\ufeff \r\n")
         return (
             begins.startswith(_BEGINNINGS)
@@ -41,7 +41,7 @@ class Hl7v2:
         )
 
     def read(self, content: Content) -> Iterator[Document]:
-        """The one document: all patients of a file together."""
+        """Yield one document with all of the file's patients."""
         remarks: list[Problem] = []
         survey = surveyed(_text(content), content.encoding)
         yield Document(
@@ -50,7 +50,7 @@ class Hl7v2:
 
 
 def _text(content: Content) -> IO[bytes]:
-    """From its very first byte: the mark of its encoding belongs to the original."""
+    """Return the text from byte 0, because the byte order mark is part of the original."""
     text = content.text()
     text.seek(0)
     return text
@@ -81,28 +81,28 @@ def _items(
 
 
 def _original(message: Message, content: Content, *, is_first: bool) -> bytes:
-    """The bytes that the file has."""
+    """Return a message's bytes in the file's original encoding."""
     if content.encoding == "utf-8":
         return message.raw
     return (content.mark if is_first else b"") + message.raw.decode().encode(content.encoding)
 
 
 def _is_somebodys(found: Read, place: str, remarks: list[Problem]) -> bool:
-    """Whether a message is about a patient. Raises Refused where it is about several, or should be about one."""
+    """Return whether to import a message. Raises Refused if it should have exactly one patient and does not."""
     count = len(found.all("PID"))
     if not count and found.kind in _NOBODYS:
-        told = f"{found.kind} is about no patient, and is skipped"
+        told = f"{found.kind} has no patient, and is skipped"
         _add(remarks, Problem("bundle.no_patient", "MSH-9", told, place=place))
         return False
     if count > 1 and found.kind == "ADT":
         if found.event not in EVENTS:
-            told = f"ADT^{found.event} is about {count} patients, and is in nobody's chart"
+            told = f"ADT^{found.event} is about {count} patients, and is not added to any chart"
             _add(remarks, Problem("bundle.several_patients", "PID", told, place=place))
         return False
     if count != 1:
         code = "bundle.several_patients" if count else "bundle.no_patient"
         raise Refused(
-            code, f"{found.kind}^{found.event} has {count} patients (PID), and is in nobody's chart"
+            code, f"{found.kind}^{found.event} has {count} patients (PID), and is not added to any chart"
         )
     return True
 
@@ -116,12 +116,15 @@ def _made(
     met: dict[Key, str],
     remarks: list[Problem],
 ) -> Iterator[Resource | Problem]:
-    """The patient, where this is the first message about them; what is made of it; and the message."""
+    """Yield a message's Patient (on first occurrence), its converted resources, and the original."""
     (pid,) = found.all("PID")
     numbers = patients.numbers(pid, found.sender)
     key = patients.key(numbers)
     if key in survey.doubtful:
-        told = "its record number has patients of different names, birth dates or sexes in this file: import them apart"
+        told = (
+            "its record number is used by patients with different names, birth dates or sexes in this file: "
+            "import them separately"
+        )
         raise Refused("bundle.person_differs", told)
     patient, is_new = (
         (named(survey.base, "patient of", number), patients.patient(pid, numbers))
@@ -142,7 +145,7 @@ def _made(
 
 
 def _patient(key: Key, survey: Survey, met: dict[Key, str]) -> tuple[str, Json | None]:
-    """What the patient is called in this document, and the resource where it is met for the first time."""
+    """Return the patient's reference in this document, and the Patient resource on its first occurrence."""
     if key in met:
         return met[key], None
     met[key] = named(survey.base, "patient", len(met))
@@ -154,10 +157,10 @@ def _remark(message: Message, found: Read, place: str, remarks: list[Problem]) -
         told = "it names no character set and is not UTF-8, so it is read as Windows-1252"
         _add(remarks, Problem("bundle.not_utf8", "MSH-18", told, place=place))
     if message.joined:
-        told = "lines that are no segments are read as the rest of the segment before"
+        told = "lines that are not segments are read as a continuation of the previous segment"
         _add(remarks, Problem("bundle.bad_message", "", told, place=place))
     if not message.ends:
-        told = "its last segment has no end: look whether something is missing"
+        told = "its last segment has no end: check whether the file is complete"
         _add(remarks, Problem("bundle.bad_message", "", told, place=place))
 
 

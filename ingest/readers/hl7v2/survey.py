@@ -1,7 +1,7 @@
-"""What is learnt of a file of messages before anything is made of it: who is in it, and whether something is missing.
+"""The first pass over a file of HL7 v2 messages, which finds its patients and checks its completeness.
 
-The last ADT message about a patient says how their name is written and where they live. ADT messages also repeat the
-visit, its diagnoses and all allergies whatever has happened: the last that has them has the last word.
+A patient's last ADT message supplies their demographics. ADT messages also repeat visits, diagnoses and allergies
+as snapshots, of which only the last is imported.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from consilium.ingest.validation.problems import LISTED_MAX, Problem
 from consilium.ledger.errors import Refused
 
 MESSAGES_MAX: Final = 1_000_000
-"""Of a file: who and what stands in each stays in memory."""
+"""The limit per file, because a summary of each message stays in memory."""
 PATIENTS_MAX: Final = 100_000
 
 DIFFERENCES_MAX: Final = 1
-"""So much may differ between messages with one record number: people marry, and somebody mistypes."""
+"""The number of demographic fields that may differ under one record number, to allow for name changes and typos."""
 _SALT: Final = bytes(SALT_BYTES)
-"""What is compared here stays in memory."""
+"""A fixed salt is safe, because these hashes never leave memory."""
 _SURVEYED: Final = frozenset({"MSH", "PID", "PV1", "MRG"})
 
 Key = tuple[str, str]
@@ -36,32 +36,32 @@ Key = tuple[str, str]
 
 @dataclass(slots=True)
 class Survey:
-    """What is learnt of a file before anything is made of it."""
+    """The results of the first pass over a file."""
 
     base: uuid.UUID
     patients: dict[Key, Json] = field(default_factory=dict)
     admitted: set[Key] = field(default_factory=set)
-    """Patients of whom an ADT message says who they are: laboratories know less of them."""
+    """The patients whose demographics came from an ADT message, which takes priority over laboratory messages."""
     last: dict[int, int] = field(default_factory=dict)
-    """By the hash of patient, visit and segment: the message that has the last word."""
+    """The index of the last snapshot, by the hash of patient, visit and segment type."""
     faults: list[Problem] = field(default_factory=list)
-    """Of the file as a whole: something of it is missing."""
+    """Problems that show that the file is incomplete."""
     cut: int | None = None
-    """The message with which the file breaks off."""
+    """The index of the message at which the file is truncated, if any."""
     said: set[int] = field(default_factory=set)
-    """Hashes of what messages say of a person, so that each is looked at once."""
+    """The hashes of the PID segments seen, so that each is parsed only once."""
     traits: dict[Key, Traits] = field(default_factory=dict)
     doubtful: set[Key] = field(default_factory=set)
-    """Numbers that two persons seem to have."""
+    """The record numbers that appear to belong to two different people."""
     claims: list[Claim] = field(default_factory=list)
 
     def has_last_word(self, key: Key, message: Read, number: int, name: str) -> bool:
-        """Whether no later message repeats these segments of the patient, or of the visit."""
+        """Return whether this message is the last snapshot of a segment type for its patient or visit."""
         return self.last.get(_snapshot(key, message, name)) == number
 
 
 def surveyed(text: IO[bytes], encoding: str) -> Survey:
-    """Go through a file once. Raises Refused `bundle.oversized`."""
+    """Run the first pass over a file. Raises Refused `bundle.oversized`."""
     digest = hashlib.sha256()
     survey = Survey(uuid.UUID(int=0))
     trailers = Trailers()
@@ -77,7 +77,7 @@ def surveyed(text: IO[bytes], encoding: str) -> Survey:
         try:
             found = read(message, encoding, _SURVEYED) if message.segments else None
         except Refused:
-            continue  # said when it is read whole
+            continue  # The second pass reports the error.
         if found is not None:
             _learn(survey, found, number, {one[:3].decode("ascii", "replace") for one in message.segments})
             if len(survey.claims) < LISTED_MAX:
@@ -89,8 +89,7 @@ def surveyed(text: IO[bytes], encoding: str) -> Survey:
 
 
 def _is_known(survey: Survey, message: Message) -> bool:
-    """Whether a message says nothing that an earlier one has not said: the same of the same person, and it is no
-    ADT."""
+    """Return whether a message can be skipped because it is not ADT and repeats an earlier PID."""
     persons = [one for one in message.segments if one[:3] == b"PID"]
     if not persons or b"ADT" in message.segments[0]:
         return False
@@ -110,7 +109,7 @@ def _learn(survey: Survey, message: Read, number: int, present: set[str]) -> Non
         return
     if key not in survey.patients and len(survey.patients) == PATIENTS_MAX:
         raise Refused("bundle.oversized", f"more than {PATIENTS_MAX} patients: export them in several files")
-    # A merge says of its patients little more than their numbers.
+    # A merge message has little more than identifiers.
     is_admission = message.kind == "ADT" and message.event not in EVENTS
     patient = people.patient(pids[0], numbers)
     told = read_traits(patient, _SALT)
@@ -131,17 +130,17 @@ def _snapshot(key: Key, message: Read, name: str) -> int:
 
 
 class Trailers:
-    """Whether all batches that begin also end, with as many messages as they say, and the last message with them."""
+    """Checks that every batch has a trailer with the right message count, and that the last message is complete."""
 
     def __init__(self) -> None:
         self._open: list[tuple[bytes, int]] = []
-        """Headers without a trailer so far, and how many messages stand before them."""
+        """The unclosed headers, each with the number of messages before it."""
         self._count = 0
         self._last: Message | None = None
         self._faults: list[Problem] = []
 
     def add(self, message: Message) -> None:
-        """The next message, with what stands around it."""
+        """Process the next message and its batch headers and trailers."""
         self._last = message
         for one in message.around:
             name = one[:3]
@@ -166,14 +165,14 @@ class Trailers:
             return
 
     def faults(self) -> list[Problem]:
-        """What is missing."""
+        """Return the problems found, including missing trailers."""
         if self._open:
             told = f"{self._open[-1][0].decode()} has no trailer: the file is cut off"
             self._faults.append(Problem("bundle.bad_message", "", told, place="the end of the file"))
         return self._faults
 
     def cut(self) -> int | None:
-        """The last message, where it breaks off."""
+        """Return the index of the last message if it is truncated, or None."""
         is_cut = self._last is not None and (
             self._last.breaks_off or (bool(self._open) and not self._last.ends)
         )

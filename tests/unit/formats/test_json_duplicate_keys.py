@@ -12,7 +12,7 @@ from consilium.ledger.errors import Refused
 
 @pytest.mark.parametrize("raw", [b'{"a": 1, "a": 1}', b'[{"b": {"a": 1, "b": 2, "\\u0061": 3}}]'])
 def test_a_member_that_comes_twice_is_named(raw: bytes) -> None:
-    with pytest.raises(Refused, match="the paper has the member 'a' twice"):
+    with pytest.raises(Refused, match="the paper has the duplicate key 'a'"):
         refuse_repeated(raw, "the paper")
 
 

@@ -83,7 +83,7 @@ def test_anything_else_is_refused(typed: str) -> None:
     [
         (KNOWN[:-1], "here are 27"),
         (KNOWN + "A", "here are 29"),
-        (KNOWN[:-1] + "U", "no code has the character 'U'"),
+        (KNOWN[:-1] + "U", "a code cannot contain the character 'U'"),
         ("A" * 3_000, "3000 characters"),
     ],
 )

@@ -51,7 +51,7 @@ def test_a_merge_names_the_accounts_and_how_to_link_them(tmp_path, capsys):
         f"consilium patients link --node demo/node-0 --kept-wallet patients/{MINE.hex()} "
         f"--kept-wallet patients/{THEIRS.hex()} --out link"
     )
-    assert "line 1 says that two patients are one. Nothing was changed." in said
+    assert "line 1 reports that two patients are the same person. Nothing was changed." in said
 
 
 @pytest.mark.parametrize(

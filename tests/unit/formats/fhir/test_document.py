@@ -39,7 +39,7 @@ def test_the_reader_says_what_it_wanted() -> None:
     with pytest.raises(Refused, match="it has no Claim or Coverage, but Patient") as caught:
         read(resource("Patient", "p")).require("Claim", "Coverage")
     assert caught.value.code == BAD.code
-    with pytest.raises(Refused, match="no member resourceType"):
+    with pytest.raises(Refused, match="resourceType is missing"):
         read({"some": "json"})
     both = bundle(resource("Coverage", "c"), resource("Claim", "a"), resource("Claim", "a"))
     assert ids(read(both).require("Claim", "Coverage")) == ["a", "c"], "each once"

@@ -59,7 +59,7 @@ def test_a_time_is_a_day_where_it_was_written_or_where_the_clocks_are_somebodys(
     assert late.day() == date(2026, 3, 2)
     assert late.day(ZoneInfo("Europe/Berlin")) == date(2026, 3, 3)
     assert resource({"a": "2026-02"})["a"].day(last=True) == date(2026, 2, 28)
-    assert "write 2026-03-30" in refused(resource({"a": "3/2/2026"})["a"], "day")
+    assert "use the format 2026-03-30" in refused(resource({"a": "3/2/2026"})["a"], "day")
     assert "the year must be from" in refused(resource({"a": "0202-03-02"})["a"], "day")
     assert resource({"a": "9999-12-31"})["a"].day(years=range(1, 10_000)) == date(9999, 12, 31)
 

@@ -122,7 +122,7 @@ def test_accepts_nothing_that_the_standard_library_refuses(raw: bytes) -> None:
     ("raw", "code", "words"),
     [
         (b"", "bundle.empty", "0 bytes"),
-        (b" \n", "bundle.empty", "white space"),
+        (b" \n", "bundle.empty", "only whitespace"),
         (b'{"a":"\xff"}', "bundle.not_utf8", "byte 6"),
         ('{"a":1}'.encode("utf-16"), "bundle.not_utf8", "byte 0"),
         (b'\xef\xbb\xbf{"a":"\xff"}', "bundle.not_utf8", "byte 9"),

@@ -59,5 +59,5 @@ async def test_a_merge_is_told_to_the_operator(tmp_path):
         async with open_to_messages(configured(tmp_path), INSTITUTION, FakeRoad()) as listener:
             assert b"MSA|AA|1" in await answer(listener.port, merge)
     (told,) = [one for one in said if one["event"] == "mllp.two_patients"]
-    assert told["says"] == "says that two patients are one"
-    assert told["remedy"].startswith("No account here has their numbers")
+    assert told["says"] == "reports that two patients are the same person"
+    assert told["remedy"].startswith("No account here has these identifiers")

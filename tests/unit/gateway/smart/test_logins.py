@@ -125,7 +125,7 @@ async def test_a_standalone_application_asks_which_patient_is_meant(north) -> No
             return answer.headers.get("Location"), await answer.text()
 
     _, asked.page = await choose("00" * 16)
-    assert "Nobody here has this number" in asked.page
+    assert "No patient has this number" in asked.page
     _, asked.page = await choose("<script>")
     assert "<script>" not in asked.page
     location, _ = await choose(" 12")
@@ -171,7 +171,7 @@ async def test_an_application_is_told_what_is_wrong(north, changed, error, told)
 async def test_nobody_is_sent_to_an_address_that_is_not_registered(north, changed) -> None:
     found = await north.authorize(**changed)
     assert found.status == 400
-    assert "This login cannot go on" in found.page
+    assert "You could not be logged in" in found.page
 
 
 async def test_the_same_parameter_twice_is_refused(north) -> None:
@@ -210,7 +210,7 @@ async def test_a_login_belongs_to_the_browser_that_began_it(north) -> None:
         returning = answer.headers["Location"]
     north.http.cookie_jar.clear()
     found = await north.follow(returning)
-    assert "Another browser began this login" in found.page
+    assert "This login was started in another browser" in found.page
 
 
 async def test_a_login_takes_minutes_and_not_hours(north) -> None:

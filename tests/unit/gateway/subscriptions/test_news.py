@@ -107,7 +107,7 @@ async def test_a_hook_that_fails_for_long_is_in_error_and_misses_nothing(
         one.hook.answers = [500, 500]
         await one.happens(one.record(1))
         found = await one.until(made, "error")
-        assert found["error"] == "The hook answered 500."
+        assert found["error"] == "The webhook returned status 500."
         await one.happens(one.record(2))
         path = f"Subscription/{made['id']}/$events"
         async with asyncio.timeout(10):

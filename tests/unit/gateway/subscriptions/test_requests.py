@@ -37,8 +37,8 @@ def test_what_is_written_reads_back() -> None:
 @pytest.mark.parametrize(
     ("resource", "place"),
     [
-        ([], "no Subscription"),
-        ({"resourceType": "Patient"}, "no Subscription"),
+        ([], "not a Subscription"),
+        ({"resourceType": "Patient"}, "not a Subscription"),
         (subscription() | {"criteria": "Observation?code=1"}, "criteria"),
         (subscription() | {"end": "soon"}, "end"),
         (

@@ -86,7 +86,7 @@ async def test_the_connection_goes_to_what_was_checked() -> None:
         named = Asked("", f"https://hook.example:{port}")
         for addresses in (("127.0.0.1",), ("127.0.0.2", "127.0.0.1")):
             hooks = Hooks(["127.0.0.2/32"], is_tried=False, resolver=Names(*addresses))
-            assert "its name leads inside" in await hooks.post(named, b"{}")
+            assert "resolves to an address inside" in await hooks.post(named, b"{}")
             await hooks.close()
         assert taker.got.empty()
 
@@ -96,7 +96,7 @@ async def test_a_redirection_is_not_followed() -> None:
     async with hook() as (taker, address), hook() as (other, elsewhere):
         taker.answers, taker.location = [307], elsewhere
         hooks = Hooks([], is_tried=True)
-        assert "redirections are not followed" in await hooks.post(Asked("", address), b"{}")
+        assert "redirects are not followed" in await hooks.post(Asked("", address), b"{}")
         assert other.got.empty()
         await hooks.close()
 
@@ -106,6 +106,6 @@ async def test_it_says_why_a_hook_failed() -> None:
     hooks = Hooks([], is_tried=True)
     async with hook() as (taker, address):
         taker.answers = [418]
-        assert await hooks.post(Asked("", address), b"{}") == "The hook answered 418."
-    assert await hooks.post(Asked("", address), b"{}") == "The hook cannot be reached."
+        assert await hooks.post(Asked("", address), b"{}") == "The webhook returned status 418."
+    assert await hooks.post(Asked("", address), b"{}") == "The webhook cannot be reached."
     await hooks.close()

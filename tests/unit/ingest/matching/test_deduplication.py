@@ -104,7 +104,7 @@ async def test_a_corrected_result_takes_the_place_of_the_old_one(desk: Desk) -> 
     assert await desk.standing() == 2
     older = await desk.take(potassium(7.4, lastUpdated="2026-01-01T00:00:00Z"))
     assert (older.imported.records, older.corrected) == ((), 0)
-    assert "older than what was imported since" in older.notes[0]
+    assert "a newer version was already imported" in older.notes[0]
     # Back to the first value, said later: that is a correction again.
     back = await desk.take(potassium(7.4, lastUpdated="2026-01-03T00:00:00Z"))
     assert back.corrected == 1
@@ -128,7 +128,7 @@ async def test_short_ids_may_be_of_two_systems(desk: Desk) -> None:
     await desk.take(potassium(4, "7"))
     taken = await desk.take(potassium(5, "7"))
     assert (len(taken.imported.records), taken.corrected) == (1, 0)
-    assert "may come from two systems" in taken.notes[0]
+    assert "may come from different systems" in taken.notes[0]
     assert (await desk.take(potassium(4, "7"))).known == 2
 
 
@@ -141,7 +141,7 @@ async def test_what_was_erased_does_not_come_back(desk: Desk) -> None:
     await desk.care.tick()
     taken = await desk.take(potassium(5))
     assert (taken.imported.records, taken.corrected) == ((), 0)
-    assert "erased since they were imported" in taken.notes[0]
+    assert "erased after an earlier import" in taken.notes[0]
 
 
 async def test_a_correction_that_was_cut_off_is_made_by_the_next_import(
@@ -155,7 +155,7 @@ async def test_a_correction_that_was_cut_off_is_made_by_the_next_import(
         )
         waiting = await desk.take(potassium(4))
         assert waiting.corrected == 0
-        assert "version 4 of the shared rules" in waiting.notes[0]
+        assert "protocol version 4" in waiting.notes[0]
     assert await desk.standing() == 3
     assert (await desk.take(potassium(4))).corrected == 1
     assert await desk.standing() == 2

@@ -218,7 +218,7 @@ def test_a_newborn_gets_a_name(hospital: Hospital) -> None:
 def test_without_a_number_a_file_is_a_new_patients_once(hospital: Hospital) -> None:
     file = chart(ADA)
     ((ada, owner),) = hospital.take(file)
-    assert "no record number" in owner.notes[0]
+    assert "no unique medical record number" in owner.notes[0]
     assert hospital.account(file) == ada
     assert hospital.account(chart(ADA, note=1)) != ada  # nothing is found by name and birth date
     assert hospital.account(chart(ADA, note=2), Word(patient=ada)) == ada

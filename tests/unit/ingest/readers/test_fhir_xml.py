@@ -66,12 +66,12 @@ REACHING = '<!DOCTYPE x [<!ENTITY a SYSTEM "file:///etc/hostname">]>'
         (
             BOMB + f'<Patient xmlns="{NAMESPACE}"><id value="&b;"/></Patient>',
             "bundle.not_xml",
-            "document type",
+            "DOCTYPE",
         ),
         (
             REACHING + f'<Patient xmlns="{NAMESPACE}"><id value="&a;"/></Patient>',
             "bundle.not_xml",
-            "document type",
+            "DOCTYPE",
         ),
         (f'<Patient xmlns="{NAMESPACE}">\n<id value="1">', "bundle.not_xml", "line 2"),
         (f'<Patient xmlns="{NAMESPACE}"><x xmlns="urn:x"/></Patient>', "bundle.not_xml", "line 1"),

@@ -184,7 +184,7 @@ REFUSALS: list[tuple[Spoil, str, str]] = [
     (_set(entry={}), "bundle.malformed", "Bundle.entry"),
     (_set(entry=[None]), "bundle.malformed", "Bundle.entry[0]"),
     (_set(total=1), "bundle.malformed", "bdl-1"),
-    (_set(entries=[]), "bundle.malformed", "'entries' is no element of Bundle"),
+    (_set(entries=[]), "bundle.malformed", "'entries' is not an element of Bundle"),
     (_set(timestamp="now"), "bundle.malformed", "Bundle.timestamp"),
     (_without("request"), "bundle.malformed", "entry[1] (urn:uuid:"),
     (_without("resource"), "bundle.malformed", "no resource to record"),

@@ -144,7 +144,7 @@ def test_a_number_that_two_persons_have_is_nobodys():
     one, other = {3: "12", 5: "Muster^Max", 7: "19800101"}, {3: "12", 5: "Beispiel^Eva", 7: "19551224"}
     found = read(result(person=one) + result(person=other) + result())
     assert len(found.faults) == 2
-    assert "its record number has patients of different names" in found.faults[0]
+    assert "its record number is used by patients with different names" in found.faults[0]
     assert len(found.originals) == 1
 
 
@@ -250,9 +250,9 @@ def test_own_delimiters():
         (f"\x0b{result()}\x1c\r\x0b{result()}"[:-9].encode(), "the message has no end: it is cut off"),
         (f"BHS|^~\\&\r{result()}".encode(), "BHS has no trailer: the file is cut off"),
         (f"BHS|^~\\&\r{result()}BTS|2\r".encode(), "says that it has 2 messages, and 1 are there"),
-        (b"MSH|^~\\&|LAB|K\r", "MSH-9 does not say what the message is"),
-        (result().encode("latin-1"), "MSH-18 says 'UNICODE UTF-8', and the text is not that"),
-        (result(charset="EBCDIC").encode(), "MSH-18 names a character set that is not known: 'EBCDIC'"),
+        (b"MSH|^~\\&|LAB|K\r", "MSH-9 has no message type"),
+        (result().encode("latin-1"), "MSH-18 declares 'UNICODE UTF-8', but the text is not in that"),
+        (result(charset="EBCDIC").encode(), "MSH-18 names an unknown character set: 'EBCDIC'"),
         (f"{header('ORU^R01')}\r".encode(), "ORU^R01 has 0 patients (PID)"),
         (message("ORU^R01", segment("PID", PERSON)).encode(), "ORU^R01 has 2 patients (PID)"),
     ],
@@ -267,7 +267,7 @@ def test_a_short_result_whose_last_line_end_an_editor_took_is_whole():
     short = f"{header('ORU^R01')}\r{person}\rOBX|1|NM|8867-4^Heart rate^LN||72|/min"
     found = read(short)
     assert found.one("Observation")["valueQuantity"]["value"] == 72
-    assert "look whether something is missing" in " ".join(found.remarks)
+    assert "check whether the file is complete" in " ".join(found.remarks)
     assert "cut off" in read(short.removesuffix("|/min")).faults[0]
 
 
