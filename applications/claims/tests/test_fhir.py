@@ -174,7 +174,7 @@ def test_a_coverage() -> None:
     assert cover(coverage(status="cancelled")).cancelled
     assert cover(coverage(period={"end": "2026-02"})).last_day == date(2026, 2, 28)
     assert cover(coverage(contract=[{"reference": "Contract/7"}])).plan == ("Contract|7",)
-    assert "Coverage.order: 100 is no whole number" in refused(coverage(order=100), fhir.read_covers)
+    assert "Coverage.order: 100 is not a whole number" in refused(coverage(order=100), fhir.read_covers)
 
 
 # --- claims ---------------------------------------------------------------------------------------------------------

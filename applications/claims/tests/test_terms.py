@@ -112,7 +112,7 @@ def test_a_plan_may_be_silent_on_a_service() -> None:
         ),
         ('"20.00"', '20, "copay_per_unit": 5', "there is copay_per_unit too"),
         ("12.5", '12.5, "copay_per_unit": 12.5', "nothing is left for the payer"),
-        ('"title": "Rest"', '"title": "Rest", "title": "x"', "services[1]: the member 'title' comes twice"),
+        ('"title": "Rest"', '"title": "Rest", "title": "x"', "services[1]: duplicate key 'title'"),
         ('"title": "Rest",', "", "line 10, services[1]: title is missing; write the name that patients see"),
         ('"2026-01-01"', '"2026-02-30"', "line 5, from: write a day such as"),
         ('"version": 3', '"version": 3.5', "line 4, version: write a whole number"),

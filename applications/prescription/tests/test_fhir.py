@@ -207,7 +207,7 @@ def test_intervals_are_whole_days(interval: dict[str, Any], days: int) -> None:
         (request(dispenseRequest=supply(0)), "prescription.no_amount"),
         (
             request(dispenseRequest=supply(numberOfRepeatsAllowed=1.5)),
-            "numberOfRepeatsAllowed: 1.5 is no whole number",
+            "numberOfRepeatsAllowed: 1.5 is not a whole number",
         ),
         (
             request(dispenseRequest=supply(dispenseInterval={"value": 1, "code": "moon"})),

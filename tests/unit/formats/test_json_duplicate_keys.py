@@ -23,5 +23,5 @@ def test_everything_else_is_for_who_reads_it(raw: bytes) -> None:
 
 @pytest.mark.parametrize("read", [draft_from_json, read_link])
 def test_what_people_sign_is_refused_with_one(read) -> None:
-    with pytest.raises(Refused, match="'reason' twice"):
+    with pytest.raises(Refused, match="duplicate key 'reason'"):
         read(b'{"format": "x", "reason": "a", "reason": "b"}')

@@ -81,8 +81,8 @@ def test_anything_else_is_refused(typed: str) -> None:
 @pytest.mark.parametrize(
     ("typed", "says"),
     [
-        (KNOWN[:-1], "here are 27"),
-        (KNOWN + "A", "here are 29"),
+        (KNOWN[:-1], "this one has 27"),
+        (KNOWN + "A", "this one has 29"),
         (KNOWN[:-1] + "U", "a code cannot contain the character 'U'"),
         ("A" * 3_000, "3000 characters"),
     ],

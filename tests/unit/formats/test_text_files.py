@@ -9,7 +9,7 @@ from consilium.ledger.errors import Refused
 def test_json_is_text_with_each_key_once():
     assert text_files.read_json('{"a": "Größe"}'.encode("cp1252"), "it") == {"a": "Größe"}
     for wrong in (b"{", b"[" * 100_000, rb'"\ud800"'):
-        with pytest.raises(ValueError, match="no JSON"):
+        with pytest.raises(ValueError, match="invalid JSON"):
             text_files.read_json(wrong, "it")
     with pytest.raises(Refused, match="twice"):
         text_files.read_json(b'{"a": 1, "a": 2}', "it")

@@ -168,10 +168,10 @@ def test_the_configuration_names_the_table(tmp_path: Path) -> None:
         ('{"version": 1,\n "codes": }', "line 2, column 11"),
         (
             '{"version": 1, "codes": {"https://a": {"heart": ["1"]}}}',
-            "codes > https://a: 'heart' is no class",
+            "codes > https://a: unknown sensitivity category 'heart'",
         ),
         ('{"version": 1, "codes": {"https://a": {"hiv": [1]}}}', "codes > https://a > hiv"),
-        ('{"version": 1, "codes": {}, "codes": {}}', "'codes' stands twice"),
+        ('{"version": 1, "codes": {}, "codes": {}}', "duplicate key 'codes'"),
     ],
 )
 def test_a_bad_table_is_refused_with_its_place_and_the_way_out(

@@ -36,7 +36,7 @@ def ids(found: list[Found]) -> list[str]:
 
 
 def test_the_reader_says_what_it_wanted() -> None:
-    with pytest.raises(Refused, match="it has no Claim or Coverage, but Patient") as caught:
+    with pytest.raises(Refused, match="contains no Claim or Coverage, only Patient") as caught:
         read(resource("Patient", "p")).require("Claim", "Coverage")
     assert caught.value.code == BAD.code
     with pytest.raises(Refused, match="resourceType is missing"):

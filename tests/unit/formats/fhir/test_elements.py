@@ -36,7 +36,7 @@ def test_a_member_knows_where_it_stands_whether_it_is_there_or_not() -> None:
     assert claim["item"]["net"]["value"].number() == 1, "of a list, the first"
     assert not claim["total"]["value"]
     assert claim["total"]["value"].path == "Claim.total.value"
-    with pytest.raises(Refused, match=r"Claim\.status: no object"):
+    with pytest.raises(Refused, match=r"Claim\.status: expected an object"):
         resource({"status": "active"})["status"]["value"]
 
 
@@ -50,8 +50,8 @@ def test_numbers_may_be_text_and_a_comma_that_means_two_things_is_refused() -> N
     assert resource({"a": " 2,5 "})["a"].number() == Decimal("2.5")
     assert resource({"a": "007"})["a"].whole() == 7
     assert "Claim.a: '1,234' may be 1234 or 1.234" in refused(resource({"a": "1,234"})["a"], "number")
-    assert "no amount" in refused(resource({"a": True})["a"], "number")
-    assert "no whole number up to 9" in refused(resource({"a": 10})["a"], "whole", most=9)
+    assert "not a valid amount" in refused(resource({"a": True})["a"], "number")
+    assert "not a whole number up to 9" in refused(resource({"a": 10})["a"], "whole", most=9)
 
 
 def test_a_time_is_a_day_where_it_was_written_or_where_the_clocks_are_somebodys() -> None:
@@ -70,4 +70,4 @@ def test_names_are_those_of_identifiers_and_codings_and_never_cut() -> None:
     assert resource({"a": {"system": "s", "value": "v\x1b[2J"}})["a"].names() == ("s|v[2J",)
     many = [{"system": "s", "value": str(number)} for number in range(100)]
     assert len(resource({"a": many})["a"].names()) == NAMES_MAX
-    assert "Claim.a: no object" in refused(resource({"a": ["text"]})["a"], "names")
+    assert "Claim.a: expected an object" in refused(resource({"a": ["text"]})["a"], "names")

@@ -42,10 +42,10 @@ def test_the_examples_read_the_same_in_every_encoding(test_data: Path, encoding:
 @pytest.mark.parametrize(
     ("before", "after", "told"),
     [
-        ('"type": "permit"', '"type": "deny", "type": "permit"', "'type' comes twice"),
-        ('"status": "active"', '"status": "inactive", "status": "active"', "'status' comes twice"),
-        ('"provision": {', '"provision": {"type": "deny"}, "provision": {', "'provision' comes twice"),
-        ('"code": "TREAT"', '"code": "HRESCH", "c\\u006fde": "TREAT"', "'code' comes twice"),
+        ('"type": "permit"', '"type": "deny", "type": "permit"', "duplicate key 'type'"),
+        ('"status": "active"', '"status": "inactive", "status": "active"', "duplicate key 'status'"),
+        ('"provision": {', '"provision": {"type": "deny"}, "provision": {', "duplicate key 'provision'"),
+        ('"code": "TREAT"', '"code": "HRESCH", "c\\u006fde": "TREAT"', "duplicate key 'code'"),
     ],
 )
 def test_repeated_members_are_refused(before: str, after: str, told: str) -> None:

@@ -276,4 +276,4 @@ async def test_the_demo_asks_for_no_password_and_is_for_this_computer_alone(tmp_
         )
         assert (await north.exchange(found))[0] == 200
         async with north.http.get(f"{north.url}/smart/demo", headers={"Host": "elsewhere.example"}) as answer:
-            assert "elsewhere.example is not this computer" in await answer.text()
+            assert "elsewhere.example is not a loopback address" in await answer.text()

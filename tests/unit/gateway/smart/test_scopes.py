@@ -45,13 +45,13 @@ def test_scopes_are_cut(asked: str, allowed: str, given_: str) -> None:
     ("asked", "told"),
     [
         ("patient/Observation.reads", "letters of cruds"),
-        ("patient/Observation.sr", "in this order"),
-        ("patient/Observation.", "in this order"),
+        ("patient/Observation.sr", "in that order"),
+        ("patient/Observation.", "in that order"),
         ("patient/observation.rs", "expected a scope such as"),
-        ("patient/Observation.rs?category=laboratory", "?category=laboratory is not served"),
+        ("patient/Observation.rs?category=laboratory", "?category=laboratory is not supported"),
         ("purpose_of_use=FUN", "not an HL7 PurposeOfUse code"),
         ("purpose_of_use=TREAT purpose_of_use=BTG", "one purpose"),
-        ("openid " * 257, "At most 256"),
+        ("openid " * 257, "The limit is 256"),
     ],
 )
 def test_what_would_mean_something_else_is_refused_by_name(asked: str, told: str) -> None:

@@ -131,7 +131,7 @@ async def test_who_has_left_hears_nothing_more(tmp_path: Path, monkeypatch: pyte
         one.subscribers.gone = True
         await one.happens(one.record(1))
         found = await one.until(made, "off")
-        assert "may ask no more" in found["error"]
+        assert "is no longer authorised" in found["error"]
         assert one.hook.got.qsize() == 1  # the handshake
 
 

@@ -273,7 +273,7 @@ def test_a_short_result_whose_last_line_end_an_editor_took_is_whole():
 
 def test_messages_between_systems_are_skipped():
     found = read(f"{header('ACK^R01')}\rMSA|AA|1\r{result()}")
-    assert "ACK is about no patient" in found.remarks[0]
+    assert "ACK has no patient" in found.remarks[0]
     assert len(found.originals) == 1
 
 
