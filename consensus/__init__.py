@@ -1,1 +1,1 @@
-"""How nodes agree: a PBFT machine, values in, values out. Pure."""
+"""The PBFT consensus state machine. It is pure: it takes inputs, returns effects, and performs no I/O."""

@@ -1,10 +1,8 @@
-"""What the host tells the machine about a height, and what a header at that height must therefore be.
+"""The per-height context that the host supplies, and header validation against it.
 
-All but three things in a header are determined by the parent and its execution: the batches, the time and who proposed
-first are the primary's to choose. So the machine checks headers by itself, and never asks the host whether a block is
-valid. Contents of batches are not judged here: what they do is decided at execution, equally everywhere.
-
-docs/internals/consensus.md, "Headers".
+The parent block and its execution determine every header field except the batches, the time and the original
+proposer. The state machine therefore validates headers without calling the host. Batch contents are not validated
+here, because execution handles them deterministically. See docs/internals/consensus.md, "Headers".
 """
 
 from __future__ import annotations
@@ -24,10 +22,11 @@ CERTIFYING_HEIGHT: Final = 1
 
 @dataclass(frozen=True, slots=True)
 class HeightContext:
-    """Everything about `height` that follows from the parent and its execution.
+    """The values for `height` that the parent block and its execution determine.
 
-    `state_root` and `receipts_root` are of the parent's execution; `history_root` is over all headers up to and
-    including the parent; `validators` vote at this height, `next_validators_hash` names those of the next.
+    `state_root` and `receipts_root` result from executing the parent. `history_root` covers all headers up to and
+    including the parent. `validators` vote at this height, and `next_validators_hash` identifies the set for the
+    next.
     """
 
     height: int
@@ -41,7 +40,9 @@ class HeightContext:
 
     @property
     def parent_lost(self) -> int:
-        """The parent's mask of lost turns; a mask over another validator set says nothing about this one."""
+        """Return the parent's bitmask of validators that missed their turn as primary, or 0 if the validator set has
+        changed.
+        """
         return self.parent.lost if self.parent.validators_hash == self.validators.hash else 0
 
     @property
@@ -51,7 +52,7 @@ class HeightContext:
 
     @property
     def heartbeat_due_ms(self) -> int:
-        """Wall time from which a block without batches is due, however idle the chain."""
+        """Return the wall time at which an idle chain must produce an empty heartbeat block."""
         return self.parent.time_ms + HEARTBEAT_MS
 
     def primary(self, view: int) -> bytes:
@@ -64,7 +65,7 @@ class HeightContext:
 
 
 def make_block(context: HeightContext, batches: list[bytes], time_ms: int, proposer: bytes) -> Block:
-    """The block that `proposer` proposes afresh with these batches at this time."""
+    """Build a new proposal from `proposer` with the given batches and time."""
     header = Header(
         version=BLOCK_VERSION,
         chain_id=context.chain_id,
@@ -86,9 +87,9 @@ def make_block(context: HeightContext, batches: list[bytes], time_ms: int, propo
 
 
 def contradiction(block: Block, context: HeightContext) -> str | None:
-    """Which field of the header contradicts this replica's own chain and state, or None.
+    """Return the header field that conflicts with this replica's chain and state, or None.
 
-    A proposal with a contradiction is invalid; a *certified* block with one means that this replica's state is wrong.
+    A conflicting proposal is invalid. A conflicting *certified* block means that this replica's state is wrong.
     """
     header = block.header
     if header.primary not in context.validators:
@@ -109,10 +110,11 @@ TOO_LATE: Final = "its time lies too far in the past"
 
 
 def untimely(block: Block, context: HeightContext, wall_ms: int, config: ReplicaConfig) -> str | None:
-    """Why a *fresh* proposal's time is refused now, or None. Re-proposals and certified blocks are never asked.
+    """Return why a new proposal's timestamp is unacceptable now, or None. Re-proposals and certified blocks are
+    exempt.
 
-    The least time after the parent is never too early: where the parent's own time lies ahead of the clock (many
-    clocks ran fast, and were put right), the chain goes on by steps of a millisecond instead of waiting.
+    The parent's time plus one millisecond is never too early. If the parent's time is ahead of the clock (many
+    clocks ran fast and were corrected), the chain advances in millisecond steps instead of waiting.
     """
     time_ms = block.header.time_ms
     if time_ms > max(wall_ms + config.clock_bound_ms, context.parent.time_ms + 1):
@@ -123,17 +125,17 @@ def untimely(block: Block, context: HeightContext, wall_ms: int, config: Replica
 
 
 def proposal_time(context: HeightContext, wall_ms: int) -> int:
-    """The time of a fresh proposal: the clock, but always after the parent."""
+    """Return the timestamp for a new proposal: the wall time, but always after the parent's."""
     return max(wall_ms, context.parent.time_ms + 1)
 
 
 def objection(
     pre_prepare: PrePrepare, context: HeightContext, wall_ms: int, config: ReplicaConfig
 ) -> str | None:
-    """Why a replica must not vote for this verified proposal, at least not now; or None.
+    """Return why the replica must not vote for this verified proposal now, or None.
 
-    What a certificate demands is the block of an earlier view: only what follows from the chain is asked of it. Whoever
-    proposes afresh must propose in its own name, and at a time that this replica's clock agrees with.
+    A block that a prepared certificate requires is checked only against the chain. A new proposal must also name
+    its sender as proposer and have a timestamp that agrees with this replica's clock.
     """
     block, justification = pre_prepare.block, pre_prepare.justification
     field = contradiction(block, context)
@@ -142,5 +144,5 @@ def objection(
     if justification is not None and justification.certificate is not None:
         return None
     if block.header.primary != pre_prepare.sender:
-        return "it proposed another's block afresh"
+        return "its new proposal names another validator as proposer"
     return untimely(block, context, wall_ms, config)

@@ -1,8 +1,8 @@
-"""Evidence: two contradicting signatures of one validator, small enough to be kept and shown to anybody.
+"""Compact, independently verifiable evidence that a validator signed two conflicting votes.
 
-An honest validator signs at most one content for each (kind, height, view), whatever crashes between; two are proof of
-a fault, to whoever has the validator set of that height. A vote need not come from its sender: certificates and
-justifications quote the votes of others, and these count as much. See docs/internals/consensus.md, "Evidence".
+An honest validator signs at most one content for each (kind, height, view), even across crashes, so two signatures
+prove a fault to any party that knows the validator set of that height. Votes embedded in certificates and
+justifications count too. See docs/internals/consensus.md, "Evidence".
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ EVIDENCE_BYTES_MAX: Final = 512
 
 
 class VoteKind(IntEnum):
-    """What was signed twice. A pre-prepare is a prepare."""
+    """The type of a vote. A pre-prepare counts as a prepare."""
 
     PREPARE = 0
     COMMIT = 1
@@ -59,8 +59,11 @@ class Evidence(codec.Wire, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Quote:
-    """A vote inside somebody else's message. `validator` is its place in the validator set of the message's height,
-    `content` as the function of this name says it."""
+    """A vote embedded in another validator's message.
+
+    `validator` is an index into the validator set of the message's height, and `content` is the signed value that
+    the `content` function returns.
+    """
 
     kind: VoteKind
     view: int
@@ -70,7 +73,7 @@ class Quote:
 
 
 def quotes(message: Message) -> Iterator[Quote]:
-    """All votes that a message quotes; `verify_message` has checked each of their signatures."""
+    """Yield the votes embedded in a message. `verify_message` has already checked their signatures."""
     match message:
         case PrePrepare(_, view, _, _, justification) if justification is not None:
             for claim in justification.claims:
@@ -85,7 +88,7 @@ def quotes(message: Message) -> Iterator[Quote]:
 
 
 def quoted_seals(certificate: CommitCertificate) -> Iterator[Quote]:
-    """The votes behind a commit certificate."""
+    """Yield the commit votes in a commit certificate."""
     block_hash = Digest(certificate.block_hash)
     for seal in certificate.seals:
         yield Quote(VoteKind.COMMIT, certificate.view, seal.validator, block_hash, seal.signature)
@@ -98,7 +101,7 @@ def _prepares(certificate: PreparedCertificate) -> Iterator[Quote]:
 
 
 def vote_kind(message: Signed) -> VoteKind:
-    """Which promise the message makes."""
+    """Return the type of vote that the message casts."""
     match message:
         case PrePrepare() | Prepare():
             return VoteKind.PREPARE
@@ -116,7 +119,7 @@ def content(message: Signed) -> Digest:
 
 
 def vote_digest(kind: VoteKind, chain_id: bytes, height: int, view: int, signed: bytes) -> Digest:
-    """What a vote of this kind with this content signs."""
+    """Return the digest that a vote of this kind and content signs."""
     match kind:
         case VoteKind.PREPARE:
             return prepare_digest(chain_id, height, view, signed)
@@ -127,7 +130,7 @@ def vote_digest(kind: VoteKind, chain_id: bytes, height: int, view: int, signed:
 
 
 def make_evidence(one: Signed, other: Signed) -> Evidence:
-    """Evidence from two contradicting verified messages. Raises ValueError where they do not contradict."""
+    """Build evidence from two conflicting verified messages. Raises ValueError if they do not conflict."""
     kind = vote_kind(one)
     if (kind, one.height, one.view, one.sender) != (
         vote_kind(other),
@@ -140,7 +143,9 @@ def make_evidence(one: Signed, other: Signed) -> Evidence:
 
 
 def against_quote(said: Signed | None, quote: Quote) -> Evidence | None:
-    """Evidence from what a validator said here, of the quote's kind, height and view, and what it is quoted with."""
+    """Return evidence if an embedded vote conflicts with the same validator's direct vote of that kind, height and
+    view.
+    """
     if said is None or content(said) == quote.content:
         return None
     return _evidence(said, quote.content, quote.signature)
@@ -152,9 +157,9 @@ def _evidence(one: Signed, other: Digest, signature: bytes) -> Evidence:
 
 
 def verify_evidence(evidence: Evidence, chain_id: bytes, verify: Verify = crypto.verify) -> None:
-    """Check evidence against nothing but the chain id. Raises Refused `evidence.invalid`.
+    """Verify evidence using only the chain id. Raises Refused `evidence.invalid`.
 
-    Whether `validator` was one at `height` is for the caller to ask.
+    The caller must check that `validator` was in the validator set at `height`.
     """
     if evidence.first >= evidence.second:
         raise Refused("evidence.invalid", "the two contents are equal, or not in order")

@@ -1,18 +1,18 @@
-"""Whether a node has every block that was decided before it asked, and what time it is, by the word of a quorum.
+"""Use a validator quorum to confirm that a node is up to date and to establish the current time.
 
-A node cannot see that it is cut off, or fed old blocks late: its newest block looks the same either way, and its clock
-may be wrong. So it asks, with a fresh nonce, and validators answer with two numbers, signed: the highest block that
-they have *sealed*, and the time by their own clock.
+A node cannot detect on its own that it is partitioned or receiving delayed blocks, and its clock may be wrong. It
+therefore sends a fresh nonce, and each validator returns two signed values: the highest block that it sent a commit
+vote for, and its clock time.
 
-*Height.* A block is decided once a quorum has sealed it, and two quorums share an honest validator. So if a quorum says
-that it has sealed nothing above a height, nothing above it was decided before the question was put, and who has all
-blocks up to there has seen every revocation that anybody was told of by then. Whoever claims too much is left out of
-the quorum: as many liars as the network bears can neither open the gate nor keep it shut.
+*Height.* A block is decided once a quorum has signed commits for it, and any two quorums share an honest validator.
+If a quorum reports no commit above a height, no higher block was decided before the request. A node with all blocks
+up to that height has seen every revocation acknowledged by then. Validators that overstate their height are left
+out of the quorum, so up to f faulty validators can neither pass a stale node nor block a current one.
 
-*Time.* The middle of a quorum's clocks lies between those of honest validators. Whoever knows it goes on by its own
-monotonic clock, and need not believe its own wall clock.
+*Time.* The median of a quorum's clocks lies between the clocks of honest validators. The node advances it with its
+monotonic clock and need not trust its own wall clock.
 
-docs/internals/consensus.md, "Freshness", has the argument; the host that asks is `node.consensus.freshness`.
+docs/internals/consensus.md, "Freshness", gives the argument. `node.consensus.freshness` sends the requests.
 """
 
 from __future__ import annotations
@@ -28,27 +28,32 @@ from consilium.ledger.crypto import SigningKey, Tag, Verify
 from consilium.ledger.validators import ValidatorSet
 
 HOPS_MAX: Final = 3
-"""A question goes on through so many nodes at most, to validators that the asker cannot reach itself."""
+"""The maximum number of nodes that forward a request to validators that the requester cannot reach directly."""
 NEWEST_REQUEST_BYTES_MAX: Final = 32
 NEWEST_BYTES_MAX: Final = 192
 CLOCKS_AGREE_MS: Final = 1_000
-"""A clock that is no farther from the middle of a quorum's is right."""
+"""A clock within this distance of the quorum's median is considered correct."""
 CLOCK_WRONG_MS: Final = 2_000
-"""Two clocks that are farther apart are worth a word."""
+"""Clock differences above this are reported."""
 
 _NEWEST_TAG: Final = Tag("consilium/newest/1")
 
 
 class NewestRequest(codec.Wire, frozen=True):
-    """What is the highest block that you sealed, and what is the time? `nonce` comes back. Who is asked passes the
-    question on where `hops` are left."""
+    """A request for a validator's highest commit vote and clock time.
+
+    The response echoes `nonce`. The recipient forwards the request if `hops` remain.
+    """
 
     nonce: codec.Bytes16
     hops: Annotated[int, msgspec.Meta(ge=0, le=HOPS_MAX)]
 
 
 class Newest(codec.Wire, frozen=True):
-    """A validator's answer, on its way through others perhaps. `height`: nothing above it was sealed by `validator`."""
+    """A validator's signed, possibly forwarded, freshness response.
+
+    `validator` has sent no commit vote above `height`.
+    """
 
     nonce: codec.Bytes16
     validator: codec.Bytes32
@@ -58,13 +63,13 @@ class Newest(codec.Wire, frozen=True):
 
 
 def sign_newest(key: SigningKey, chain_id: bytes, nonce: bytes, height: int, time_ms: int) -> Newest:
-    """Answer a question as a validator."""
+    """Sign a validator's response to a freshness request."""
     signature = key.sign(_digest(chain_id, nonce, key.public, height, time_ms))
     return Newest(nonce, key.public, height, time_ms, signature)
 
 
 def is_signed(answer: Newest, chain_id: bytes, verify: Verify = crypto.verify) -> bool:
-    """Whether the validator that the answer names signed it, for this chain."""
+    """Return whether the response has a valid signature from its validator for this chain."""
     digest = _digest(chain_id, answer.nonce, answer.validator, answer.height, answer.time_ms)
     return verify(answer.validator, digest, answer.signature)
 
@@ -76,8 +81,11 @@ def _digest(chain_id: bytes, nonce: bytes, validator: bytes, height: int, time_m
 
 
 def needed_height(heights: Mapping[bytes, int], sets: Sequence[ValidatorSet]) -> int | None:
-    """Up to where a node must have all blocks to have seen whatever was decided before it asked: the least height above
-    which a quorum of each set has sealed nothing. None while fewer have answered. `heights` are by key."""
+    """Return the height that a node must reach to have every block decided before its request.
+
+    This is the lowest height above which a quorum of each set has sent no commit vote, or None if too few have
+    responded. `heights` is keyed by validator key.
+    """
     needed = 0
     for validators in sets:
         claimed = sorted(heights[key] for key in validators.keys if key in heights)
@@ -88,16 +96,18 @@ def needed_height(heights: Mapping[bytes, int], sets: Sequence[ValidatorSet]) ->
 
 
 def middle(values: Iterable[int]) -> tuple[int, int]:
-    """The two in the middle, or the one twice: where a quorum's clocks are given, an honest one says the same or less,
-    and an honest one the same or more. ValueError for none."""
+    """Return the lower and upper median.
+
+    For a quorum's clocks, honest clocks bound both values. Raises ValueError if there are no values.
+    """
     ordered = sorted(values)
     if not ordered:
-        raise ValueError("the middle of nothing")
+        raise ValueError("cannot take the median of no values")
     return ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
 
 
 def corrected(own_ms: int, earliest_ms: int, latest_ms: int) -> int:
-    """What time it is: by the own clock where it agrees with the middle of a quorum's, else by that."""
+    """Return the local time if it agrees with the quorum's median, and otherwise the median."""
     if own_ms < earliest_ms - CLOCKS_AGREE_MS:
         return earliest_ms
     return latest_ms if own_ms > latest_ms + CLOCKS_AGREE_MS else own_ms
@@ -105,7 +115,9 @@ def corrected(own_ms: int, earliest_ms: int, latest_ms: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Apart:
-    """How a clock stands beside those of others: `ahead_ms` (behind: negative) of `clocks` among `validators`."""
+    """The skew of the local clock: it is `ahead_ms` ahead (negative if behind) of `clocks` out of `validators`
+    validators.
+    """
 
     ahead_ms: int
     clocks: int
@@ -118,8 +130,7 @@ class Apart:
 
 
 def apart(ahead_ms: Sequence[int], validators: int) -> Apart | None:
-    """What is to be said of a clock that is so far ahead of each other validator's that is known; None where most of
-    these agree with it."""
+    """Return the local clock's skew from other validators, or None unless a majority shows the same skew."""
     for side in (1, -1):
         far = [one for one in ahead_ms if one * side > CLOCK_WRONG_MS]
         if 2 * len(far) > len(ahead_ms):

@@ -1,18 +1,18 @@
-"""The whole surface of the machine: what goes in, what comes out, and what each effect waits for.
+"""The inputs and effects of the consensus state machine.
 
-The host (node/consensus/driver.py) owns all that touches the world. Its whole loop is:
+The host (node/consensus/driver.py) performs all I/O, in this loop:
 
     replica = Replica(key, context, promise, config, abstain_below)
     effects = replica.step(Started(), now())
     while True:
-        for effect in effects:          # in this order, but for Decide: it ends the height, and so comes last
-            perform(effect)             # Persist returns only when it is synced: before anything later is performed
+        for effect in effects:          # in order, except that Decide comes last because it ends the height
+            perform(effect)             # Persist must finish its sync before any later effect
         effects = replica.step(next_input(), now())
 
-What each input may lead to stands in `Replica._transition`, and in words in docs/internals/consensus.md, "Transitions".
+`Replica._transition` implements the transitions, and docs/internals/consensus.md, "Transitions", describes them.
 
 `step` never blocks, never reads a clock, never raises for what a peer sent. It raises `InvariantBroken` only, and then
-the host halts. Inputs that are late or repeated are harmless. One input at a time, from one task.
+the host halts. Inputs that are late or repeated are harmless. Pass one input at a time, from one task.
 
 Sans-IO after etcd-io/raft's Ready and h11; effects with their resumption after circlefin/malachite.
 """
@@ -32,7 +32,10 @@ from consilium.ledger.block import Block, CommitCertificate
 
 @dataclass(frozen=True, slots=True)
 class Now:
-    """`monotonic_ms` moves timers and never goes back; `wall_ms` (since 1970, UTC) dates proposals, and may jump."""
+    """The current time. `monotonic_ms` drives timers and never decreases.
+
+    `wall_ms` (Unix time) timestamps proposals and may jump.
+    """
 
     monotonic_ms: int
     wall_ms: int
@@ -51,7 +54,7 @@ class TimerKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """The first input, once, after construction: re-sends what the promise says was said."""
+    """The first input, sent once after construction. The replica resends the votes in its vote log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +70,10 @@ class MessageReceived:
 
 @dataclass(frozen=True, slots=True)
 class PeerHeight:
-    """The peer with this key works at `height`: told by a message of a height that is not verified here, or by a
-    validator that says how far its chain is. Believed only so far that an answer or a catch-up is asked for."""
+    """A hint that a peer is working at `height`, taken from an unverified message or a height announcement.
+
+    It only triggers a reply or a catch-up.
+    """
 
     peer: bytes
     height: int
@@ -86,22 +91,24 @@ class ProposalBuilt:
 
 @dataclass(frozen=True, slots=True)
 class BatchesHeld:
-    """Answers HoldBatches: every batch of this block is here and verified, and `Persist` can make it durable."""
+    """The response to HoldBatches: the block's batches are present and verified, so `Persist` can store them."""
 
     block_hash: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class WorkPending:
-    """Whether this node holds verified batches (or what is to become one) that no block has committed yet."""
+    """Whether this node holds uncommitted verified batches, or transactions that will form one."""
 
     pending: bool
 
 
 @dataclass(frozen=True, slots=True)
 class Advanced:
-    """Answers Decide, or follows a block that came by catch-up: the parent of `context.height` is executed and
-    committed. `work_pending` as in WorkPending; `certificate`, the parent's, may show who contradicted himself."""
+    """The parent of `context.height` is executed and committed, after Decide or a catch-up.
+
+    `work_pending` is as in WorkPending. `certificate` is the parent's, and may reveal equivocation.
+    """
 
     context: HeightContext
     work_pending: bool
@@ -110,22 +117,24 @@ class Advanced:
 
 @dataclass(frozen=True, slots=True)
 class TimerFired:
-    """Answers SetTimer. A fire that was cancelled or replaced meanwhile does nothing."""
+    """The response to SetTimer. It is ignored if the timer was cancelled or replaced."""
 
     kind: TimerKind
 
 
 @dataclass(frozen=True, slots=True)
 class Censored:
-    """A valid batch waits here, and the primary has had it for long: it is to lose its turn."""
+    """The primary has left a valid batch unproposed for too long, so the replica should request a view change."""
 
     batch: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class VoteFloor:
-    """The replica may vote from this height on, as far as its promise allows: what `restart.judge` found. Until then
-    `abstain_below` holds. What the promise says at this height is said again."""
+    """Allow the replica to vote from this height, as computed by `restart.judge` and subject to its vote log.
+
+    Until then, `abstain_below` applies. Logged votes at this height are resent.
+    """
 
     height: int
 
@@ -149,11 +158,11 @@ Input: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class Persist:
-    """Sync the promise, with the batches of all its proposals, before performing anything later in the list.
+    """Sync the vote log entry, with the batches of its proposals, to disk before performing any later effect.
 
-    `promise.votes` is small and new each time. `promise.proposals` are at most two blocks, each written with its
-    batches once and found again by hash; what is no longer named may go once the height is decided. Replaces the
-    promise before it. A failed sync is fatal. Resumed by: nothing.
+    `promise.votes` is small and changes each time. `promise.proposals` holds at most two blocks, each written once
+    with its batches and looked up by hash. Unreferenced proposals may be deleted once the height is decided. The
+    entry replaces the previous one. A failed sync is fatal. The host sends no response.
     """
 
     promise: Promise
@@ -161,8 +170,11 @@ class Persist:
 
 @dataclass(frozen=True, slots=True)
 class Broadcast:
-    """Send to every connected validator of this height or the next, but to this node. Observers hear no votes: they are
-    told new heights, and ask for the blocks. May be lost: it is said again."""
+    """Send a message to every other connected validator of this height or the next.
+
+    Loss is tolerated, because the replica resends. Observers receive only height announcements and fetch the
+    blocks.
+    """
 
     message: Message
 
@@ -177,8 +189,9 @@ class SendTo:
 
 @dataclass(frozen=True, slots=True)
 class SendDecided:
-    """Show the peer what was decided at this committed height: `Decided` from the store where it is one height behind,
-    else how far the chain is, so that it asks. May be lost: the peer is heard of again."""
+    """Help a lagging peer: send the stored `Decided` if it is one height behind, and otherwise the chain height so
+    that it catches up. Loss is tolerated, because the peer's next message triggers this again.
+    """
 
     peer: bytes
     height: int
@@ -201,8 +214,11 @@ class CancelTimer:
 
 @dataclass(frozen=True, slots=True)
 class BuildProposal:
-    """This node is primary, and may propose afresh: choose batches, soon (a fraction of a view timeout), and answer
-    with ProposalBuilt, once, with no batches too. Void when the height has advanced."""
+    """Ask the host to choose batches for a new proposal.
+
+    It must respond once with ProposalBuilt, even if there are no batches, within a fraction of the view timeout.
+    The request lapses when the height advances.
+    """
 
     height: int
     view: int
@@ -210,9 +226,11 @@ class BuildProposal:
 
 @dataclass(frozen=True, slots=True)
 class HoldBatches:
-    """Get every batch of the block that is missing from these peers, in this order, and from any other; pin them;
-    answer with BatchesHeld, or never where they pass the limits of a block. Repeated while they are missing. Void when
-    the height has advanced."""
+    """Ask the host to fetch and pin the block's missing batches, trying these peers first and in order.
+
+    It responds with BatchesHeld, unless the batches exceed the block limits. The request repeats while batches are
+    missing and lapses when the height advances.
+    """
 
     block: Block
     peers: tuple[bytes, ...]
@@ -220,7 +238,10 @@ class HoldBatches:
 
 @dataclass(frozen=True, slots=True)
 class Decide:
-    """The block is final, and its batches are held: execute, commit in one synced write, answer with Advanced."""
+    """The block is final and its batches are present.
+
+    The host executes it, commits it in one synced write, and responds with Advanced.
+    """
 
     block: Block
     certificate: CommitCertificate
@@ -228,8 +249,10 @@ class Decide:
 
 @dataclass(frozen=True, slots=True)
 class CatchUp:
-    """Peers are ahead: fetch certified blocks from `height` on, the peer `hint` first. Answered by Advanced, if at
-    all. `hint` may lie: verify certificates."""
+    """Ask the host to fetch certified blocks from `height`, trying the peer `hint` first.
+
+    The host responds with Advanced if it succeeds. It must verify certificates, because `hint` is untrusted.
+    """
 
     height: int
     hint: bytes
@@ -237,14 +260,17 @@ class CatchUp:
 
 @dataclass(frozen=True, slots=True)
 class Equivocation:
-    """A validator contradicted itself; the evidence convinces anybody."""
+    """A validator signed conflicting votes. Any party can verify the evidence."""
 
     evidence: Evidence
 
 
 @dataclass(frozen=True, slots=True)
 class Misbehaviour:
-    """A validator signed what an honest one would not, or not now. No proof to others. `reason` is for people."""
+    """A validator signed an invalid or mistimed message.
+
+    This is not provable to others. `reason` is human-readable.
+    """
 
     validator: bytes
     reason: str
@@ -252,7 +278,7 @@ class Misbehaviour:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """Log it; evidence is kept, and goes to the ledger."""
+    """Ask the host to log a fault. Evidence is also stored and submitted to the ledger."""
 
     fault: Equivocation | Misbehaviour
 

@@ -1,6 +1,6 @@
-"""Every limit and every period of the machine, by name, and the few of them that a network may choose.
+"""Limits and timeouts of the consensus state machine, and the subset that a network can configure.
 
-Why each has its value: docs/internals/consensus.md, "Limits". Times are milliseconds.
+docs/internals/consensus.md, "Limits", explains each value. Times are in milliseconds.
 """
 
 from __future__ import annotations
@@ -9,43 +9,44 @@ from dataclasses import dataclass
 from typing import Final
 
 VIEW_TIMEOUT_MS: Final = 600
-"""How long view 0 may take: with a dead primary, a block is decided by the next one in under a second."""
+"""The timeout of view 0. If the primary is down, the next one decides a block in under a second."""
 VIEW_TIMEOUT_MAX_MS: Final = 10_000
 """The stated synchrony assumption: a view in which everything works decides within this time."""
 VIEW_TIMEOUT_GROWTH: Final = (3, 2)
-"""Each further view may take three halves of the time of the view before it, up to the maximum."""
+"""Each view's timeout is 3/2 of the previous one, up to the maximum."""
 FAILURES_MAX: Final = 12
-"""Failed views beyond these are not remembered: the timer is at its maximum by then, and must come back."""
+"""The cap on counted view failures. The timeout is at its maximum by then and must be able to recover."""
 RESEND_FIRST_MS: Final = 250
 RESEND_MS: Final = 1_000
-"""A replica that is stuck repeats what it last said, first after RESEND_FIRST_MS, then so often."""
+"""A stalled replica resends its last votes after RESEND_FIRST_MS, and then at this interval."""
 CLOCK_BOUND_MS: Final = 2_000
-"""A fresh proposal's time may be so far ahead of a replica's own clock."""
+"""How far a new proposal's timestamp may be ahead of a replica's clock."""
 PROPOSAL_AGE_MAX_MS: Final = CLOCK_BOUND_MS + VIEW_TIMEOUT_MAX_MS
-"""A fresh proposal's time may be so far behind a replica's own clock."""
+"""How far a new proposal's timestamp may be behind a replica's clock."""
 HEARTBEAT_GRACE_MS: Final = CLOCK_BOUND_MS
-"""Replicas expect the heartbeat block so much after it is due: their clocks may be ahead of the primary's."""
+"""The grace period for a heartbeat block, because replicas' clocks may be ahead of the primary's."""
 ANSWER_EVERY_MS: Final = 200
-"""A peer that lags is sent a decided block at most so often."""
+"""The minimum interval between decided blocks sent to a lagging peer."""
 CATCH_UP_EVERY_MS: Final = 1_000
-"""The host is asked to catch up at most so often."""
+"""The minimum interval between catch-up requests to the host."""
 
 VOTES_PER_VALIDATOR_MAX: Final = 4
-"""Of each kind of vote, those of so many views (the highest) are kept of each validator."""
+"""The number of views (the highest) for which each validator's votes of each kind are kept."""
 FUTURE_PER_VALIDATOR_MAX: Final = 8
-"""So many messages for the next height are kept of each validator."""
+"""The number of next-height messages buffered per validator."""
 PEERS_MAX: Final = 256
-"""So many peers' heights and last answers are remembered."""
+"""The number of peers whose height and last reply time are tracked."""
 CENSORED_MAX: Final = 64
-"""So many censored batches are remembered."""
+"""The number of censored batches that are tracked."""
 CENSORED_HEIGHTS: Final = 8
-"""For a censored batch a view change is demanded at so many heights, so that the demands of several replicas, which
-notice at different heights, meet."""
+"""The number of heights for which a censored batch triggers a view change, so that the requests of replicas that
+notice it at different heights overlap.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaConfig:
-    """What a network may choose. All validators should choose alike; safety never depends on it."""
+    """Configurable consensus timing. All validators should use the same values, but safety never depends on that."""
 
     view_timeout_ms: int = VIEW_TIMEOUT_MS
     view_timeout_max_ms: int = VIEW_TIMEOUT_MAX_MS

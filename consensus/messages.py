@@ -1,13 +1,14 @@
-"""What replicas say to each other, what each message signs, and the one way to a `VerifiedMessage`.
+"""Consensus messages, their signed digests, and their verification.
 
-Five messages: PrePrepare, Prepare, Commit, ViewChange, Decided. There is no NewView: a pre-prepare of a view above 0
-carries its justification, as in QBFT. The three votes (a pre-prepare is its sender's prepare) and the view change sign
-digests of one shape, (tag, chain id, height, view, 32 bytes), so that evidence of two contradicting ones is small.
+There are five messages: PrePrepare, Prepare, Commit, ViewChange and Decided. There is no NewView, because a
+pre-prepare above view 0 carries its justification, as in QBFT. All votes and view changes sign a digest of the same
+shape (tag, chain id, height, view, 32 bytes), which keeps equivocation evidence small. A pre-prepare is its
+sender's prepare.
 
-A view change signs only *what* its sender had prepared (view and block hash); the proof, a prepared certificate, rides
-beside the signature. So a justification carries a quorum of signed claims and just one certificate, for the highest
-claim: it stays small with 60 validators. A view change that claims without its proof is invalid by itself and is
-dropped alone; it can neither be counted nor hide another (docs/internals/consensus.md, "View change").
+A view change signs only the view and hash of the block that its sender prepared. The prepared certificate travels
+outside the signature. A justification therefore carries a quorum of signed claims and a single certificate, for the
+highest claim, and stays small with 60 validators. A view change whose claim lacks its certificate is dropped
+individually, so it is not counted and cannot hide another (docs/internals/consensus.md, "View change").
 
 Sources: Castro & Liskov 1999, §4.2 to §4.4; Moniz 2020 (QBFT, arXiv 2002.03613), justification of proposals.
 """
@@ -49,7 +50,7 @@ class PreparedCertificate(codec.Wire, frozen=True):
 
 
 class Prepared(codec.Wire, frozen=True):
-    """A prepared block with its proof: what must be proposed again."""
+    """A prepared block with its certificate. A later primary must propose it again."""
 
     certificate: PreparedCertificate
     block: Block
@@ -78,9 +79,10 @@ class Justification(codec.Wire, frozen=True):
 
 
 class PrePrepare(codec.Wire, frozen=True, tag=1):
-    """The primary of (height, view) proposes `block`; its signature is over the prepare digest: it is a vote.
+    """The primary's proposal of `block` for (height, view). It signs the prepare digest, so it also counts as a
+    prepare vote.
 
-    `justification` is None in view 0 and only there.
+    `justification` is None if and only if the view is 0.
     """
 
     height: codec.Uint
@@ -92,12 +94,11 @@ class PrePrepare(codec.Wire, frozen=True, tag=1):
 
     @property
     def block_hash(self) -> Digest:
-        """The proposed block's hash."""
         return self.block.hash
 
 
 class Prepare(codec.Wire, frozen=True, tag=2):
-    """`sender` accepted the proposal of this view, and keeps it and its batches durably."""
+    """A vote stating that `sender` accepted this view's proposal and has durably stored it with its batches."""
 
     height: codec.Uint
     view: codec.Uint
@@ -107,7 +108,10 @@ class Prepare(codec.Wire, frozen=True, tag=2):
 
 
 class Commit(codec.Wire, frozen=True, tag=3):
-    """`sender` saw a quorum prepare the block in this view; `signature` is its seal."""
+    """A vote stating that `sender` saw a quorum prepare the block in this view.
+
+    `signature` goes into the commit certificate.
+    """
 
     height: codec.Uint
     view: codec.Uint
@@ -134,12 +138,11 @@ class Decided(codec.Wire, frozen=True, tag=5):
 
     @property
     def height(self) -> int:
-        """The block's height."""
         return self.block.height
 
 
 Signed: TypeAlias = PrePrepare | Prepare | Commit | ViewChange
-"""What one validator signs, for one height and view."""
+"""A message signed by one validator for one height and view."""
 Message: TypeAlias = PrePrepare | Prepare | Commit | ViewChange | Decided
 
 
@@ -157,28 +160,28 @@ def decode_message(raw: bytes) -> Message:
     return codec.decode(raw, _Envelope, MESSAGE_BYTES_MAX).message
 
 
-# What is signed ---------------------------------------------------------------------------------------------------
+# Signed digests
 
 
 def prepare_digest(chain_id: bytes, height: int, view: int, block_hash: bytes) -> Digest:
-    """What a pre-prepare and a prepare sign."""
+    """Return the digest that a pre-prepare or prepare signs."""
     return _PREPARE_TAG.digest(chain_id, height.to_bytes(8, "big"), view.to_bytes(8, "big"), block_hash)
 
 
 def claim_hash(prepared: PreparedAt | None) -> Digest:
-    """What a view change says was prepared, in 32 bytes."""
+    """Return the 32-byte hash of a view change's claim about its prepared block."""
     if prepared is None:
         return _CLAIM_TAG.digest(b"\x00")
     return _CLAIM_TAG.digest(b"\x01", prepared.view.to_bytes(8, "big"), prepared.block_hash)
 
 
 def view_change_digest(chain_id: bytes, height: int, view: int, claim: bytes) -> Digest:
-    """What a view change for `view` signs; `claim` is its `claim_hash`."""
+    """Return the digest that a view change to `view` signs. `claim` is its `claim_hash`."""
     return _VIEW_CHANGE_TAG.digest(chain_id, height.to_bytes(8, "big"), view.to_bytes(8, "big"), claim)
 
 
 def prepared_at(prepared: Prepared | None) -> PreparedAt | None:
-    """The claim that a proof supports."""
+    """Return the view and hash of a prepared block, without its certificate."""
     if prepared is None:
         return None
     return PreparedAt(prepared.certificate.view, prepared.certificate.block_hash)
@@ -187,19 +190,19 @@ def prepared_at(prepared: Prepared | None) -> PreparedAt | None:
 def sign_pre_prepare(
     key: SigningKey, chain_id: bytes, view: int, block: Block, justification: Justification | None
 ) -> PrePrepare:
-    """The pre-prepare of `key` for `block` in `view`."""
+    """Sign a pre-prepare for `block` in `view`."""
     signature = key.sign(prepare_digest(chain_id, block.height, view, block.hash))
     return PrePrepare(block.height, view, key.public, block, justification, signature)
 
 
 def sign_prepare(key: SigningKey, chain_id: bytes, height: int, view: int, block_hash: bytes) -> Prepare:
-    """The prepare of `key`."""
+    """Sign a prepare vote."""
     signature = key.sign(prepare_digest(chain_id, height, view, block_hash))
     return Prepare(height, view, key.public, block_hash, signature)
 
 
 def sign_commit(key: SigningKey, chain_id: bytes, height: int, view: int, block_hash: bytes) -> Commit:
-    """The commit of `key`: its signature is a seal (ledger/block.py)."""
+    """Sign a commit vote. Its signature is used in the commit certificate (ledger/block.py)."""
     signature = key.sign(seal_digest(chain_id, height, view, block_hash))
     return Commit(height, view, key.public, block_hash, signature)
 
@@ -207,7 +210,7 @@ def sign_commit(key: SigningKey, chain_id: bytes, height: int, view: int, block_
 def sign_view_change(
     key: SigningKey, chain_id: bytes, height: int, view: int, prepared: Prepared | None
 ) -> ViewChange:
-    """The view change of `key` to `view`."""
+    """Sign a view change to `view`."""
     signature = key.sign(view_change_digest(chain_id, height, view, claim_hash(prepared_at(prepared))))
     return ViewChange(height, view, key.public, prepared, signature)
 
@@ -239,17 +242,17 @@ _PROOF: Final = object()
 def verify_message(
     message: Message, chain_id: bytes, validators: ValidatorSet, verify: Verify = crypto.verify
 ) -> VerifiedMessage:
-    """Check all that needs no state but the validator set of the message's height.
+    """Run every check that needs only the validator set of the message's height.
 
-    Costs one signature check for a vote, up to two quorums of them for a pre-prepare: call it from a thread. Raises
-    PeerFault, which concerns the peer that delivered the message, not the validator that it names.
+    A vote costs one signature check and a pre-prepare up to two quorums of them, so call this from a thread. Raises
+    PeerFault, which blames the delivering peer rather than the validator that the message names.
     """
     try:
         match message:
             case Decided(block, certificate):
                 check_block_form(block)
                 if block.header.chain_id != chain_id:
-                    raise PeerFault("a decided block of another chain")
+                    raise PeerFault("the decided block belongs to another chain")
                 check_certified(block.header, certificate, validators, verify)
             case PrePrepare():
                 _verify_pre_prepare(message, chain_id, validators, verify)
@@ -272,9 +275,9 @@ def _verify_vote(
     sender: bytes, digest: Digest, signature: bytes, validators: ValidatorSet, verify: Verify
 ) -> None:
     if sender not in validators:
-        raise PeerFault("a vote of no validator")
+        raise PeerFault("the vote's sender is not a validator")
     if not verify(sender, digest, signature):
-        raise PeerFault("a vote whose signature does not verify")
+        raise PeerFault("the vote's signature does not verify")
 
 
 def _verify_pre_prepare(
@@ -282,9 +285,9 @@ def _verify_pre_prepare(
 ) -> None:
     check_block_form(message.block)
     if message.block.height != message.height or message.block.header.chain_id != chain_id:
-        raise PeerFault("a pre-prepare of a block of another height or chain")
+        raise PeerFault("the pre-prepare's block has another height or chain")
     if (message.justification is None) != (message.view == 0):
-        raise PeerFault("a pre-prepare is justified in every view but the first")
+        raise PeerFault("a pre-prepare must be justified in every view except view 0")
     digest = prepare_digest(chain_id, message.height, message.view, message.block_hash)
     _verify_vote(message.sender, digest, message.signature, validators, verify)
     if message.justification is not None:
@@ -293,14 +296,14 @@ def _verify_pre_prepare(
         )
         required = message.justification.certificate
         if required is not None and required.block_hash != message.block_hash:
-            raise PeerFault("a pre-prepare of another block than its justification demands")
+            raise PeerFault("the pre-prepare proposes another block than its justification demands")
 
 
 def _verify_view_change(
     message: ViewChange, chain_id: bytes, validators: ValidatorSet, verify: Verify
 ) -> None:
     if message.view == 0:
-        raise PeerFault("a view change to view 0")
+        raise PeerFault("a view change to view 0 is not valid")
     claim = prepared_at(message.prepared)
     digest = view_change_digest(chain_id, message.height, message.view, claim_hash(claim))
     _verify_vote(message.sender, digest, message.signature, validators, verify)
@@ -309,21 +312,21 @@ def _verify_view_change(
     block, certificate = message.prepared.block, message.prepared.certificate
     check_block_form(block)
     if block.height != message.height or block.header.chain_id != chain_id:
-        raise PeerFault("a view change with a block of another height or chain")
+        raise PeerFault("the view change's block has another height or chain")
     if block.hash != certificate.block_hash or certificate.view >= message.view:
-        raise PeerFault("a view change whose certificate is for another block, or for no earlier view")
+        raise PeerFault("the view change's certificate is for another block, or not for an earlier view")
     verify_prepared_certificate(certificate, chain_id, message.height, validators, verify)
 
 
 def verify_prepared_certificate(
     certificate: PreparedCertificate, chain_id: bytes, height: int, validators: ValidatorSet, verify: Verify
 ) -> None:
-    """Exactly a quorum of valid prepare signatures, sorted. Raises PeerFault."""
+    """Check that the certificate has exactly a quorum of valid, sorted prepare signatures. Raises PeerFault."""
     _check_indexes([s.validator for s in certificate.signatures], validators)
     digest = prepare_digest(chain_id, height, certificate.view, certificate.block_hash)
     for signature in certificate.signatures:
         if not verify(validators.keys[signature.validator], digest, signature.signature):
-            raise PeerFault("a prepared certificate with a signature that does not verify")
+            raise PeerFault("a signature in the prepared certificate does not verify")
 
 
 def verify_justification(
@@ -334,24 +337,23 @@ def verify_justification(
     validators: ValidatorSet,
     verify: Verify,
 ) -> None:
-    """A quorum of claims for exactly this view, and the highest one proven (docs/internals/consensus.md, "View
-    change").
+    """Check that a justification has a quorum of claims for this view and a certificate for the highest one.
 
-    All claims of the highest view must name the block of the certificate. Lower claims need no proof: they change
-    nothing. Raises PeerFault.
+    All claims of the highest view must name the certificate's block. Lower claims need no proof, because they have
+    no effect (docs/internals/consensus.md, "View change"). Raises PeerFault.
     """
     _check_indexes([claim.validator for claim in justification.claims], validators)
     highest: PreparedAt | None = None
     for claim in justification.claims:
         if claim.prepared is not None:
             if claim.prepared.view >= view:
-                raise PeerFault("a claim to have prepared in no earlier view")
+                raise PeerFault("a claim's prepared view is not earlier than the new view")
             if highest is None or claim.prepared.view > highest.view:
                 highest = claim.prepared
     certificate = justification.certificate
     if highest is None:
         if certificate is not None:
-            raise PeerFault("a certificate that no claim names")
+            raise PeerFault("the justification has a certificate that no claim names")
     elif certificate is None or certificate.view != highest.view:
         raise PeerFault("the highest claim comes without its certificate")
     else:
@@ -366,15 +368,15 @@ def verify_justification(
     for claim in justification.claims:
         digest = view_change_digest(chain_id, height, view, claim_hash(claim.prepared))
         if not verify(validators.keys[claim.validator], digest, claim.signature):
-            raise PeerFault("a claim whose signature does not verify")
+            raise PeerFault("a claim's signature does not verify")
     if certificate is not None:
         verify_prepared_certificate(certificate, chain_id, height, validators, verify)
 
 
 def _check_indexes(indexes: list[int], validators: ValidatorSet) -> None:
     if len(indexes) != validators.quorum:
-        raise PeerFault(f"{len(indexes)} signatures where exactly {validators.quorum} are due")
+        raise PeerFault(f"found {len(indexes)} signatures, but exactly {validators.quorum} are required")
     if any(later <= earlier for earlier, later in itertools.pairwise(indexes)):
         raise PeerFault("signatures are not sorted by validator, or one signs twice")
     if indexes[-1] >= validators.n:
-        raise PeerFault(f"validator {indexes[-1]} of {validators.n}")
+        raise PeerFault(f"validator index {indexes[-1]} is out of range for {validators.n} validators")

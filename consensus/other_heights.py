@@ -1,7 +1,7 @@
-"""Messages of other heights: peers that lag are answered, peers that are ahead are noted, the near future is kept.
+"""Handle messages for other heights: reply to lagging peers, track peers that are ahead, and buffer the next height.
 
-Nothing here is trusted: a peer's height is a hint that costs at most one answer, or one question, in a while. All of
-it is bounded by peer and by number of peers. docs/internals/consensus.md, "Other heights".
+A peer's height is an untrusted hint that triggers at most one rate-limited reply or request. Memory is bounded per
+peer and by the number of peers. See docs/internals/consensus.md, "Other heights".
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from consilium.consensus.messages import Decided, Message, Signed, VerifiedMessa
 
 
 class OtherHeights:
-    """What is known of the heights at which peers work."""
+    """Tracks the heights that peers are working at."""
 
     __slots__ = ("_ahead", "_answered", "_asked", "_future")
 
@@ -28,27 +28,27 @@ class OtherHeights:
         self._future: dict[bytes, dict[tuple[str, int], VerifiedMessage]] = {}
 
     def behind(self, peer: bytes, height: int, now: Now) -> list[Effect]:
-        """A peer works at a height that is committed here: send it that block, not too often."""
+        """Send a lagging peer the committed block that it is working on, subject to a rate limit."""
         return [SendDecided(peer, height)] if self._may_answer(peer, now) else []
 
     def undecided(self, peer: bytes, decided: Decided, now: Now) -> list[Effect]:
-        """A peer still votes on what is decided here but not yet committed."""
+        """Send the decision to a peer that is still voting on a block that is decided but not yet committed here."""
         return [SendTo(peer, decided)] if self._may_answer(peer, now) else []
 
     def ahead(self, peer: bytes, height: int) -> None:
-        """A peer works at a greater height."""
+        """Record that a peer is working at a greater height."""
         if peer in self._ahead or len(self._ahead) < PEERS_MAX:
             self._ahead[peer] = max(height, self._ahead.get(peer, 0))
 
     def catch_up(self, height: int, beyond: int, now: Now) -> list[Effect]:
-        """Ask the host to fetch blocks from `height` on, if a peer works above `beyond`; not too often."""
+        """Ask the host to fetch blocks from `height` if a peer is above `beyond`, subject to a rate limit."""
         if self._asked is not None and now.monotonic_ms < self._asked + CATCH_UP_EVERY_MS:
             return []
         hint = next((peer for peer, at in self._ahead.items() if at > beyond), None)
         if hint is None:
             return []
         self._asked = now.monotonic_ms
-        # Peers are asked in turn, whatever they claim: one that boasts of great heights must not be asked each time.
+        # Rotate through peers, so that one that claims a huge height is not chosen every time.
         del self._ahead[hint]
         return [CatchUp(height, hint)]
 
@@ -57,7 +57,7 @@ class OtherHeights:
         return bool(self._ahead)
 
     def keep(self, sender: bytes, verified: VerifiedMessage) -> None:
-        """Keep a message of the next height, one of each kind and view, so many of each sender."""
+        """Buffer a next-height message, at most one per kind and view, up to the per-sender limit."""
         message = verified.message
         if isinstance(message, Decided):
             return
@@ -72,7 +72,9 @@ class OtherHeights:
         return [message for message in kept if not isinstance(message, Decided)]
 
     def advance(self, height: int, validators_hash: bytes) -> list[Message]:
-        """Forget all but what is above `height`; returns the kept messages of that height, by sender's key."""
+        """Discard everything that is not above `height`, and return the buffered messages for it, ordered by sender
+        key.
+        """
         self._ahead = {peer: at for peer, at in self._ahead.items() if at > height}
         kept, self._future = self._future, {}
         return [

@@ -1,9 +1,9 @@
-"""The promise: what a replica has said at one height, and so may never contradict, crash or not.
+"""The vote log entry: a replica's votes at one height, which it must never contradict, even after a crash.
 
-The host makes it durable before any vote leaves (`io.Persist`), and gives it back at the next start. It has two parts,
-because they change at different pace: `Votes` is small and written with each vote; the proposals it names, with their
-batches, are large and written once each. A certificate can only lead back to a block that a quorum keeps: therefore
-proposals are durable *before* the vote for them (docs/internals/consensus.md, "Durable before sent").
+The host syncs the entry before sending any vote (`io.Persist`) and reloads it at startup. `Votes` is small and is
+written with each vote. The proposals that it references are large and are written once, with their batches.
+Proposals are stored *before* the vote, so that a quorum holds every block that has a certificate
+(docs/internals/consensus.md, "Durable before sent").
 """
 
 from __future__ import annotations
@@ -19,15 +19,16 @@ from consilium.ledger.errors import InvariantBroken
 
 VOTES_BYTES_MAX: Final = CERTIFICATE_BYTES_MAX + 256
 PROPOSALS_MAX: Final = 2
-"""What was voted for last, and what was prepared last, where they differ."""
+"""The last block voted for and the last block prepared, if they differ."""
 PROMISE_BYTES_MAX: Final = VOTES_BYTES_MAX + PROPOSALS_MAX * BLOCK_BYTES_MAX + 16
 
 
 class Votes(codec.Wire, frozen=True):
-    """What was said last at `height`.
+    """The replica's latest votes at `height`.
 
-    `view`: the replica has left every view below it for good. `changed`: it has sent the view change to `view`.
-    `prepare`, `commit`: the block it voted for in `view`. `prepared`: the highest certificate it has, of any view.
+    The replica has permanently left every view below `view`. `changed` means that it sent a view change to `view`.
+    `prepare` and `commit` are the block hashes that it voted for in `view`. `prepared` is its highest certificate
+    of any view.
     """
 
     height: codec.Uint
@@ -39,14 +40,16 @@ class Votes(codec.Wire, frozen=True):
 
 
 class Promise(codec.Wire, frozen=True):
-    """`proposals` holds exactly the blocks that `votes` names, each once; their batches are kept beside them."""
+    """A vote log entry. `proposals` holds each block that `votes` references exactly once.
+
+    Their batches are stored separately.
+    """
 
     votes: Votes
     proposals: Annotated[list[Block], msgspec.Meta(max_length=PROPOSALS_MAX)]
 
     @property
     def height(self) -> int:
-        """The one height it speaks of."""
         return self.votes.height
 
     def proposal(self, block_hash: bytes) -> Block | None:
@@ -64,17 +67,17 @@ class Promise(codec.Wire, frozen=True):
             return None
         block = self.proposal(certificate.block_hash)
         if block is None:
-            raise InvariantBroken("the promise names a prepared block that it does not keep")
+            raise InvariantBroken("the vote log references a prepared block that it does not contain")
         return Prepared(certificate, block)
 
 
 def no_promise(height: int) -> Promise:
-    """Nothing said yet at this height."""
+    """Return an empty vote log entry for a height."""
     return Promise(Votes(height, 0, False, None, None, None), [])
 
 
-# Each of these is the only way to make a vote. They refuse to contradict: the state machine never asks for it, and if
-# it ever did, halting is better than lying.
+# Every vote is created through these functions. They raise on a conflicting vote, because halting is safer than
+# equivocating. The state machine should never request one.
 
 
 def promise_prepare(promise: Promise, view: int, block: Block) -> Promise:
@@ -88,7 +91,7 @@ def promise_prepare(promise: Promise, view: int, block: Block) -> Promise:
 
 
 def promise_commit(promise: Promise, certificate: PreparedCertificate) -> Promise:
-    """Seal the block that was prepared in the view of the vote before. Raises InvariantBroken."""
+    """Record a commit vote for the block prepared in the current view. Raises InvariantBroken."""
     votes = promise.votes
     if (certificate.view, certificate.block_hash) != (votes.view, votes.prepare) or votes.commit is not None:
         raise InvariantBroken(f"a commit that contradicts the prepare at height {votes.height}")
@@ -115,5 +118,5 @@ def _with_proposals(promise: Promise, votes: Votes, block: Block | None) -> Prom
 
 
 def decode_votes(raw: bytes) -> Votes:
-    """The small record. Raises Refused `codec.*`."""
+    """Decode a `Votes` record. Raises Refused `codec.*`."""
     return codec.decode(raw, Votes, VOTES_BYTES_MAX)

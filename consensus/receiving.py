@@ -1,7 +1,6 @@
-"""What a round learns from a verified message of its height, and what it says about those who lie.
+"""Update a round from verified messages of its height, and report faulty validators.
 
-These functions change the round and return reports; they never vote. docs/internals/consensus.md, "Tallies" and
-"Evidence".
+These functions never vote. See docs/internals/consensus.md, "Tallies" and "Evidence".
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from consilium.ledger.errors import Contradicted
 
 
 def learn(here: Round, message: Signed, own_key: bytes | None) -> list[Effect]:
-    """Count a signed message; notice a quorum of seals; report who was not primary, or contradicted himself."""
+    """Tally a signed message, detect a commit quorum, and report equivocation or a proposal from a non-primary."""
     if isinstance(message, PrePrepare) and message.sender != here.context.primary(message.view):
         return accuse(here, message.sender, "it proposed when it was not primary")
     if message.sender != own_key:
@@ -31,8 +30,10 @@ def learn(here: Round, message: Signed, own_key: bytes | None) -> list[Effect]:
 
 
 def compare(here: Round, quoted: Iterable[Quote]) -> list[Effect]:
-    """Hold what others are quoted with, in a verified message or certificate of this height, against what they said
-    here. So who tells each peer another story is found out wherever two of his stories meet."""
+    """Compare votes embedded in a verified message or certificate with those received directly.
+
+    This detects a validator that sends different votes to different peers.
+    """
     reports: list[Effect] = []
     for quote in quoted:
         reports += _expose(here, here.book.against(quote))
@@ -47,7 +48,7 @@ def _expose(here: Round, evidence: Evidence | None) -> list[Effect]:
 
 
 def accuse(here: Round, validator: bytes, reason: str) -> list[Effect]:
-    """Report a validator for a reason, once a height."""
+    """Report a validator, at most once per reason and height."""
     return [Report(Misbehaviour(validator, reason))] if _once(here, validator, reason) else []
 
 
@@ -59,7 +60,7 @@ def _once(here: Round, validator: bytes, reason: str) -> bool:
 
 
 def judge(here: Round, now: Now, config: ReplicaConfig) -> tuple[Proposal | None, list[Effect]]:
-    """The proposal of this view, if a replica may vote for it now; else who is to blame, if anybody is."""
+    """Return this view's proposal if the replica may vote for it now, and any fault reports against the primary."""
     primary = here.context.primary(here.view)
     pre_prepare = here.book.pre_prepare(here.view, primary)
     if pre_prepare is None:
@@ -73,9 +74,9 @@ def judge(here: Round, now: Now, config: ReplicaConfig) -> tuple[Proposal | None
 
 
 def settle(here: Round, decided: Decided) -> None:
-    """A certificate is in hand: nothing else matters at this height.
+    """Record a certified block as this height's decision.
 
-    Raises Contradicted where the certified header contradicts this replica's chain and state.
+    Raises Contradicted if the certified header conflicts with this replica's chain and state.
     """
     field = contradiction(decided.block, here.context)
     if field is not None:
@@ -88,20 +89,20 @@ def settle(here: Round, decided: Decided) -> None:
 
 
 def ask_batches(here: Round, block: Block, first: tuple[bytes, ...], own_key: bytes | None) -> HoldBatches:
-    """Ask for batches: those named first, then everybody who prepared the block."""
+    """Request a block's batches from the peers in `first`, then from every validator that prepared it."""
     keys = dict.fromkeys((*first, *here.book.preparers(block.hash)))
     return HoldBatches(block, tuple(key for key in keys if key != own_key))
 
 
 def signers_of(here: Round, certificate: PreparedCertificate | None) -> tuple[bytes, ...]:
-    """The keys behind a prepared certificate: they keep its block's batches."""
+    """Return the signers of a prepared certificate. They hold its block's batches."""
     if certificate is None:
         return ()
     return tuple(here.context.validators.keys[s.validator] for s in certificate.signatures)
 
 
 def ask_decided(here: Round, decided: Decided, own_key: bytes | None) -> HoldBatches:
-    """Ask for the batches of a decided block: its sealers have them."""
+    """Request a decided block's batches from the signers of its commit certificate."""
     keys = here.context.validators.keys
     sealers = tuple(keys[seal.validator] for seal in decided.certificate.seals)
     return ask_batches(here, decided.block, sealers, own_key)

@@ -1,11 +1,11 @@
-"""The replica: a value-in, value-out machine. `step(input, now)` returns the effects that the host performs in order.
+"""The PBFT replica. `step(input, now)` returns the effects that the host must perform in order.
 
-Inputs only change what is known; then `_transition` is asked, again and again, whether one of the protocol's
-transitions is enabled by what is known, until none is. So no order of arrival can miss one, and every legal transition
-stands in that one function. No vote is made but through `promise.py`, and none leaves but behind its `Persist`.
+Inputs only update state. `_transition`, which contains every legal transition, then runs until none is enabled, so
+the arrival order cannot cause a missed transition. Every vote is created by `promise.py` and sent only after its
+`Persist`.
 
-The protocol: docs/internals/consensus.md. Source: Castro & Liskov 1999, §4.2 (normal case), §4.4 (view changes),
-§4.5.2 (timers).
+docs/internals/consensus.md describes the protocol. Source: Castro & Liskov 1999, §4.2 (normal case), §4.4 (view
+changes), §4.5.2 (timers).
 """
 
 from __future__ import annotations
@@ -67,10 +67,10 @@ from consilium.ledger.errors import InvariantBroken
 
 
 class Replica:
-    """One validator, or an observer (`key` None, or no validator's), at one height after the other.
+    """The consensus state machine of a validator, or of an observer if `key` is None or not a validator key.
 
-    `promise`: what the host last persisted, or None. `abstain_below`: the replica follows and decides, but says
-    nothing, at lower heights (restart.py); neither does it below the height that its promise speaks of.
+    `promise` is the last persisted vote log entry, or None. Below `abstain_below` (see restart.py) or the height of
+    that entry, the replica follows decisions but does not vote.
     """
 
     def __init__(
@@ -92,26 +92,26 @@ class Replica:
         self._effects: list[Effect] = []
         self._round = open_round(context, promise, self._own_key, 0, 0)
 
-    # What the host may look at ----------------------------------------------------------------------------------
+    # State that the host can read
 
     @property
     def height(self) -> int:
-        """The height it works at."""
+        """The height that is being decided."""
         return self._round.context.height
 
     @property
     def view(self) -> int:
-        """The view it is in, or wants to be in."""
+        """The current view, or the target of a pending view change."""
         return self._round.view
 
     @property
     def phase(self) -> Phase:
-        """Where it stands in it."""
+        """The protocol phase within the current view."""
         return self._round.phase
 
     @property
     def votes_here(self) -> bool:
-        """Whether it is a validator of this height that may speak."""
+        """Whether this replica is a validator at this height and is allowed to vote."""
         return (
             self._key is not None
             and self._key.public in self._round.context.validators
@@ -120,7 +120,7 @@ class Replica:
 
     @property
     def sealed_height(self) -> int:
-        """Above this it has sealed no block, as far as its promise reaches back."""
+        """The height above which this replica has sent no commit vote, according to its vote log."""
         promised = self._promised
         if promised is None or promised.votes.prepared is None or promised.height < self.height:
             return self.height - 1
@@ -132,7 +132,7 @@ class Replica:
         return self._round.context.primary(self._round.view)
 
     def heard_from(self, key: bytes) -> list[Signed]:
-        """The votes of a validator that are known here, of this height and the next."""
+        """Return the known votes of a validator for this height and the next."""
         return [*self._round.book.votes_of(key), *self._other_heights.kept_of(key)]
 
     # Inputs -------------------------------------------------------------------------------------------------------
@@ -194,7 +194,7 @@ class Replica:
 
     def _hear_height(self, peer: bytes, height: int, now: Now) -> None:
         if height < self.height:
-            # The last votes of a height that has just been decided are late, and their senders are not behind.
+            # Votes for a height that was just decided are merely late. Their senders are not lagging.
             just_opened = now.monotonic_ms < self._round.opened_ms + self._config.resend_first_ms // 2
             if height < self.height - 1 or not just_opened:
                 self._effects += self._other_heights.behind(peer, height, now)
@@ -212,7 +212,7 @@ class Replica:
             return
         time_ms = proposal_time(here.context, now.wall_ms)
         if not batches and not here.context.may_be_empty(time_ms):
-            self._work = False  # The host found nothing to propose: it says WorkPending when that changes.
+            self._work = False  # The host had nothing to propose. It sends WorkPending when that changes.
             return
         block = make_block(here.context, batches, time_ms, self.primary)
         here.held[block.hash] = None
@@ -245,7 +245,7 @@ class Replica:
     # Transitions --------------------------------------------------------------------------------------------------
 
     def _transition(self, now: Now) -> bool:
-        """Make the first transition that what is known enables; False when none is. (docs/internals/consensus.md)"""
+        """Apply the first enabled transition, or return False if there is none (docs/internals/consensus.md)."""
         here, book = self._round, self._round.book
         if here.decided is not None:
             return self._announce(here.decided)
@@ -293,7 +293,7 @@ class Replica:
         return max(above, key=lambda p: p.view, default=None)
 
     def _propose(self, now: Now) -> bool:
-        """As primary: propose again what must be, or ask the host for batches when a block is due."""
+        """As primary, re-propose the required block, or ask the host for batches if a block is due."""
         here = self._round
         given = self._mandate()
         if here.view > 0 and given is None:
@@ -342,21 +342,21 @@ class Replica:
     # Voting -------------------------------------------------------------------------------------------------------
 
     def _vote(self, proposal: Proposal) -> None:
-        """The proposal and its batches are here: promise them, then prepare. The primary's vote is its pre-prepare."""
+        """Persist the proposal and its batches, then send a prepare. The primary sends a pre-prepare instead."""
         here = self._round
         self._persist(promise_prepare(here.promise, here.view, proposal.block))
         here.phase = Phase.PREPARING
         self._say(voting.prepare(here, self._signing_key))
 
     def _commit(self, certificate: PreparedCertificate) -> None:
-        """A quorum prepared: promise the certificate, then seal."""
+        """Persist the prepared certificate, then send a commit vote."""
         here = self._round
         self._persist(promise_commit(here.promise, certificate))
         here.phase = Phase.COMMITTING
         self._say(voting.commit(here, self._signing_key))
 
     def _change_view(self, view: int) -> None:
-        """Leave every view below `view`, and say so with what was prepared."""
+        """Leave every view below `view`, and broadcast a view change with the highest prepared block."""
         here = self._round
         if not self.votes_here or here.decided is not None:
             return
@@ -373,7 +373,7 @@ class Replica:
         self._effects.append(Broadcast(message))
 
     def _say_again(self) -> None:
-        """Repeat all that was said in this view, and ask again for what is missing: no lost message stalls a height."""
+        """Resend this view's votes and re-request missing batches, so that a lost message cannot stall the height."""
         here = self._round
         if here.decided is not None:
             if not here.announced:
@@ -383,7 +383,7 @@ class Replica:
         for message in said:
             self._say(message)
         if not said and here.heard is not None:
-            # Others vote, and this replica cannot: perhaps what it lacks is decided long since.
+            # Other replicas are voting but this one cannot, so the height may already be decided.
             self._other_heights.ahead(here.heard, self.height + 1)
         if here.phase is Phase.HOLDING and here.proposal is not None:
             self._effects.append(ask_batches(here, here.proposal.block, here.proposal.holders, self._own_key))
@@ -392,7 +392,7 @@ class Replica:
         standing = Standing(self.votes_here, self._is_primary, self._work, self._other_heights.any_ahead())
         self._effects += self._timers.keep(self._round, standing, now, self._config)
 
-    # Small questions ----------------------------------------------------------------------------------------------
+    # Helpers
 
     @property
     def _own_key(self) -> bytes | None:

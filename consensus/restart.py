@@ -1,17 +1,17 @@
-"""Whether a validator that has just started may speak, and from which height on.
+"""Decide the height from which a restarted validator may safely vote.
 
-What it said before stands in its promise; but the disk that holds the promise may have been wiped, or restored from an
-older copy, and a disk cannot know that of itself. So at *every* start the validator says nothing until a quorum of
-validators, its own chain counted, has shown two things: the newest certified block, and the asker's own latest votes
-that are known there. Votes are signed by the asker itself, tips are certified: nobody can invent either.
+The vote log records earlier votes, but its disk may have been wiped or restored from an older copy, which the node
+cannot detect locally. At *every* start, the validator therefore abstains until a quorum (including its own chain)
+has reported the newest certified block and the validator's own latest known votes. Both are signed, so neither can
+be forged.
 
-Let `top` be the height of the newest block shown. A vote at height h was made by who had committed h - 1, and whoever
-sealed h - 1 had committed h - 2; two quorums share an honest validator: so nothing was said above `top` + 2. (One that
-forgot shows less than it had committed: it does not count.) Whoever's memory is gone, or proves stale, is therefore
-silent up to there. An intact memory speaks where it left off, so that a
-network that stopped as a whole goes on at once.
+Let `top` be the highest reported height. A voter at height h had committed h - 1, the signers of h - 1 had
+committed h - 2, and two quorums share an honest validator. So no vote was cast above `top` + 2. (A node that lost
+data under-reports its height and is not counted.) A validator whose vote log is lost or stale abstains up to that
+height. One with an intact log resumes where it stopped, so a network that stopped as a whole restarts immediately.
 
-docs/internals/consensus.md, "Restart", has the argument and what is promised when more than f lose their memory.
+docs/internals/consensus.md, "Restart", gives the argument and the guarantees if more than f validators lose their
+logs.
 """
 
 from __future__ import annotations
@@ -39,19 +39,19 @@ from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.validators import ValidatorSet
 
 SAID_MAX: Final = 16
-"""So many of the asker's votes are shown, the latest: one is enough to prove a memory stale."""
+"""The number of the requester's latest votes in a response. One is enough to prove that its log is stale."""
 SHOWN_HEIGHTS: Final = 8
-"""The certificates of so many heights are searched for the asker's seals."""
+"""The number of recent certificates that are searched for the requester's commit signatures."""
 SILENT_HEIGHTS: Final = 2
-"""Above the newest certified height, nothing was said by anybody beyond so many heights."""
+"""The maximum number of heights above the newest certified block at which any vote can exist."""
 NEVER: Final = codec.UINT_MAX
-"""The floor of a replica that has not asked yet."""
+"""The voting floor of a replica that has not yet completed the restart check."""
 REQUEST_BYTES_MAX: Final = 32
 STATUS_BYTES_MAX: Final = HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + SAID_MAX * 160 + 64
 
 
 class Said(codec.Wire, frozen=True):
-    """A vote of the asker, in short; `content` as `evidence.content`, `signature` the asker's own."""
+    """A compact form of one of the requester's signed votes. `content` is the value of `evidence.content`."""
 
     kind: Annotated[int, msgspec.Meta(ge=0, le=2)]
     height: codec.Uint
@@ -61,14 +61,17 @@ class Said(codec.Wire, frozen=True):
 
 
 class StatusRequest(codec.Wire, frozen=True):
-    """What is your tip, and which of my votes do you know? `nonce` comes back."""
+    """A request for a peer's chain tip and the requester's votes that it knows. The response echoes `nonce`."""
 
     nonce: codec.Bytes16
 
 
 class Status(codec.Wire, frozen=True):
-    """The answer. The certificate is None for the genesis header only. `remembers`: the sender has a promise, and its
-    chain reaches as far as that; a node that forgot, or whose chain is behind its own word, shows too low a tip."""
+    """The response to a StatusRequest.
+
+    `certificate` is None only for the genesis header. `remembers` means that the sender has a vote log and its
+    chain has reached that log's height; otherwise its tip may be too low.
+    """
 
     nonce: codec.Bytes16
     header: Header
@@ -77,16 +80,16 @@ class Status(codec.Wire, frozen=True):
     said: Annotated[list[Said], msgspec.Meta(max_length=SAID_MAX)]
 
 
-# What others know of the asker ------------------------------------------------------------------------------------
+# Collecting the requester's votes
 
 
 def said_in(message: Signed) -> Said:
-    """A message of the asker, in short."""
+    """Return the compact form of a signed vote."""
     return Said(vote_kind(message), message.height, message.view, content(message), message.signature)
 
 
 def said_in_seals(certificate: CommitCertificate, place: int | None) -> list[Said]:
-    """The asker's seal in a commit certificate; `place` is its index in the validator set of that height."""
+    """Extract the requester's commit vote from a certificate. `place` is its index in that height's validator set."""
     return [
         Said(VoteKind.COMMIT, certificate.height, certificate.view, certificate.block_hash, seal.signature)
         for seal in certificate.seals
@@ -95,7 +98,7 @@ def said_in_seals(certificate: CommitCertificate, place: int | None) -> list[Sai
 
 
 def said_in_prepared(certificate: PreparedCertificate, height: int, place: int | None) -> list[Said]:
-    """The asker's prepare in a prepared certificate, which outlives a restart of whoever holds it."""
+    """Extract the requester's prepare vote from a prepared certificate, which survives a restart of its holder."""
     return [
         Said(VoteKind.PREPARE, height, certificate.view, certificate.block_hash, signature.signature)
         for signature in certificate.signatures
@@ -111,19 +114,21 @@ def latest(said: Iterable[Said]) -> list[Said]:
     ]
 
 
-# What the asker makes of it ---------------------------------------------------------------------------------------
+# Evaluating the responses
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What one validator showed, verified: the height of its tip, votes of the asker, and whether it remembers."""
+    """A validator's verified restart status: its tip height, the requester's votes that it knows, and whether its own
+    log is intact.
+    """
 
     tip: int
     said: tuple[Said, ...] = ()
     remembers: bool = True
 
     def after(self, earlier: Answer | None) -> Answer:
-        """This one, with the votes that the same validator showed before."""
+        """Return this status merged with the votes that the same validator reported earlier."""
         if earlier is None:
             return self
         return Answer(self.tip, tuple(latest([*self.said, *earlier.said])), self.remembers)
@@ -136,21 +141,21 @@ def verify_status(
     sets: Sequence[ValidatorSet],
     verify: Verify = crypto.verify,
 ) -> Answer | None:
-    """Check an answer. `sets` are the validator set that sealed the asker's own tip, and the two that its chain names
-    next.
+    """Verify a status response. `sets` holds the validator set that signed the requester's tip and the next two sets.
 
-    None where the tip is sealed by a set that is not among them: the asker must catch up first, and ask again. An older
-    block by one of these sets is fine, whatever its height. Raises PeerFault for what no honest peer sends.
+    Return None if another set signed the peer's tip; the requester must then catch up and retry. An older block
+    from one of these sets is accepted at any height. Raises PeerFault for a response that no honest peer would
+    send.
     """
     header, certificate = status.header, status.certificate
     if header.chain_id != chain_id:
-        raise PeerFault("a status of another chain")
+        raise PeerFault("the status belongs to another chain")
     for one in status.said:
         digest = vote_digest(VoteKind(one.kind), chain_id, one.height, one.view, one.content)
         if not verify(asker, digest, one.signature):
-            raise PeerFault("a status with a vote that the asker never made")
+            raise PeerFault("the status contains a vote that the requester never made")
     if (certificate is None) != (header.height == 0):
-        raise PeerFault("a status whose tip is not certified")
+        raise PeerFault("the status has a tip that is not certified")
     if certificate is not None:
         known = next((one for one in sets if one.hash == header.validators_hash), None)
         if known is None:
@@ -158,12 +163,12 @@ def verify_status(
         try:
             check_certified(header, certificate, known, verify)
         except Refused as refusal:
-            raise PeerFault(f"a status: {refusal}") from None
+            raise PeerFault(f"invalid status: {refusal}") from None
     return Answer(header.height, tuple(status.said), status.remembers)
 
 
 def covers(promise: Promise | None, said: Said) -> bool:
-    """Whether the promise accounts for this vote: it names it, or is beyond where such a vote could be made."""
+    """Return whether the vote log contains this vote or has advanced past its height and view."""
     if promise is None:
         return False
     votes = promise.votes
@@ -177,22 +182,22 @@ def covers(promise: Promise | None, said: Said) -> bool:
         case VoteKind.COMMIT:
             return votes.commit == said.content
         case VoteKind.VIEW_CHANGE:
-            # After the seal the promise has forgotten what was prepared when the view changed.
+            # After a commit vote, the log no longer records what was prepared when the view changed.
             claimed = claim_hash(prepared_at(promise.prepared))
             return votes.changed and (votes.commit is not None or claimed == said.content)
 
 
 class Memory(Enum):
-    """What a promise is worth."""
+    """The condition of the vote log after a restart."""
 
     INTACT = "intact"
-    """Nobody knows a vote that it does not account for."""
+    """No peer knows a vote that the log does not cover."""
     STALE = "stale"
-    """Votes were made that it does not know: an older copy."""
+    """The log is an older copy that lacks some votes."""
     LOST = "lost"
-    """There is none, and the network has begun."""
+    """There is no log, and the network has already started."""
     FOUNDING = "founding"
-    """There is none, and nobody knows of a block or of a vote of this validator: the network begins."""
+    """There is no log, and no peer knows a block or a vote from this validator, so the network is new."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,11 +212,11 @@ class Verdict:
 def judge(
     promise: Promise | None, answers: Mapping[bytes, Answer], sets: Sequence[ValidatorSet]
 ) -> Verdict | None:
-    """The rule. None while a quorum of one of the sets has not answered.
+    """Compute the voting floor, or return None until a quorum of each validator set has responded.
 
-    `answers` are by key, the asker's own among them (what its own chain shows); `sets` those of the height that the
-    asker is at, and of the next. Answers of others than validators, and of validators that forgot, can only make it
-    more careful: they are not of the quorum, but where the network begins, and nobody has anything to remember.
+    `answers` is keyed by validator key and includes the requester's own status. `sets` holds the sets of the
+    current and next height. Responses from non-validators and from validators that lost their logs can only raise
+    the floor. The latter count towards the quorum only in a new network.
     """
     top = max((answer.tip for answer in answers.values()), default=0)
     said = [one for answer in answers.values() for one in answer.said]
@@ -223,7 +228,7 @@ def judge(
     if founding:
         return Verdict(Memory.FOUNDING, 1, top)
     if promise is not None and all(covers(promise, one) for one in said):
-        # What is certified is never voted on again, and a truncated chain catches up with its own promise first.
+        # Never vote again on a certified height. A truncated chain first catches up with its own vote log.
         return Verdict(Memory.INTACT, max(top + 1, promise.height), top)
     silent = [top + SILENT_HEIGHTS, *(one.height for one in said)]
     if promise is None:

@@ -1,6 +1,6 @@
-"""The state of one height in one replica: what was heard, what was said, and which step of the protocol it is at.
+"""A replica's state for one height: received votes, its own votes, and its protocol phase.
 
-Only `replica.py` changes it. It lives from the moment the parent is committed until the next block is.
+Only `replica.py` changes it. It lasts from the commit of the parent to the commit of the next block.
 """
 
 from __future__ import annotations
@@ -18,36 +18,42 @@ from consilium.ledger.errors import InvariantBroken
 
 
 class Phase(Enum):
-    """Where a replica stands in its view. docs/internals/consensus.md, "Phases", has the picture."""
+    """A replica's phase within its view. docs/internals/consensus.md, "Phases", has a diagram."""
 
     CHANGING = "changing"
-    """Has left the views below; waits until a quorum has."""
+    """The replica has left the earlier views and is waiting for a quorum to do the same."""
     AWAITING = "awaiting"
-    """In the view; no acceptable proposal yet."""
+    """The replica is waiting for an acceptable proposal."""
     HOLDING = "holding"
-    """Accepted a proposal; gathers its batches. Has not voted."""
+    """The replica accepted a proposal and is fetching its batches. It has not voted."""
     PREPARING = "preparing"
-    """Has voted for the proposal."""
+    """The replica has voted for the proposal."""
     COMMITTING = "committing"
-    """Has seen a quorum prepare, and has sealed."""
+    """The replica saw a prepare quorum and sent its commit vote."""
     DECIDING = "deciding"
-    """Has a commit certificate, of any view; gathers batches if need be, then waits for the host."""
+    """The replica has a commit certificate from any view. It fetches missing batches, then waits for the host."""
 
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """What this replica votes for in its view. `own` where it is the primary; then `justification` goes with it."""
+    """The block that this replica votes for in its view.
+
+    If it is the primary, `own` is true and `justification` is sent with the block.
+    """
 
     block: Block
     own: bool
     justification: Justification | None = None
     holders: tuple[bytes, ...] = ()
-    """Who has the batches: the primary, then those who signed the prepared certificate."""
+    """The validators that hold the batches: the primary, then the signers of the prepared certificate."""
 
 
 @dataclass(slots=True)
 class Round:
-    """One height. `failures` counts the views that failed recently, over heights: it sets the view timer."""
+    """The consensus state of one height.
+
+    `failures` counts recently failed views across heights and determines the view timeout.
+    """
 
     context: HeightContext
     book: VoteBook
@@ -59,26 +65,26 @@ class Round:
     phase: Phase = Phase.AWAITING
     proposal: Proposal | None = None
     building: bool = False
-    """BuildProposal was asked for in this view, and not answered."""
+    """Whether a BuildProposal request is outstanding in this view."""
     committed: CommitCertificate | None = None
-    """Made of the seals that came; the block may still be unknown."""
+    """The certificate assembled from received commit votes. The block may still be unknown."""
     decided: Decided | None = None
     announced: bool = False
     """Decide was given to the host."""
     held: dict[bytes, None] = field(default_factory=dict)
     heard: bytes | None = None
-    """Who voted last at this height."""
+    """The validator that voted most recently at this height."""
     resent: bool = False
     reported: dict[tuple[bytes, str], None] = field(default_factory=dict)
     """Each fault of each validator is reported once a height."""
 
     @property
     def block_hash(self) -> bytes | None:
-        """The hash of the proposal in hand."""
+        """The hash of the current proposal."""
         return None if self.proposal is None else self.proposal.block.hash
 
     def find_block(self, block_hash: bytes) -> Block | None:
-        """The block with this hash, from whatever was heard or promised."""
+        """Look up a block by hash in the current proposal, the vote log and the received messages."""
         if self.proposal is not None and self.proposal.block.hash == block_hash:
             return self.proposal.block
         return self.promise.proposal(block_hash) or self.book.block(block_hash)
@@ -99,7 +105,10 @@ class Round:
 def open_round(
     context: HeightContext, kept: Promise | None, own_key: bytes | None, failures: int, opened_ms: int
 ) -> Round:
-    """The state of a new height: empty, or where the promise left it. Raises InvariantBroken for a broken promise."""
+    """Create the state for a new height, resuming from the vote log if it has that height.
+
+    Raises InvariantBroken if the log is inconsistent.
+    """
     promise = kept if kept is not None and kept.height == context.height else no_promise(context.height)
     said = promise.votes
     here = Round(context, VoteBook(context.validators), promise, failures, opened_ms, view=said.view)
@@ -108,7 +117,7 @@ def open_round(
     if said.prepare is not None:
         voted = promise.proposal(said.prepare)
         if voted is None:
-            raise InvariantBroken("the promise names a proposal that it does not keep")
+            raise InvariantBroken("the vote log references a proposal that it does not contain")
         here.proposal = Proposal(voted, own=context.primary(said.view) == own_key)
         here.phase = Phase.PREPARING if said.commit is None else Phase.COMMITTING
     elif said.changed:

@@ -1,8 +1,8 @@
-"""The three timers: when each should run, and their deadlines, so that a late or repeated fire does nothing.
+"""Manage the view, resend and heartbeat timers. Deadlines are tracked so that late or repeated events are ignored.
 
-After every step the machine says which timers its state calls for; only differences become effects. The view timer
-runs only while there is a reason to expect progress and a quorum is known to be in the view or above; the timer of a
-view that nobody else wants never starts (Castro & Liskov 1999, §4.5.2). docs/internals/consensus.md, "Timers".
+After each step, the required timers are derived from the state, and only the differences become effects. The view
+timer runs only while progress is expected and a quorum is known to have reached the view (Castro & Liskov 1999,
+§4.5.2). See docs/internals/consensus.md, "Timers".
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class Timers:
         """The view that the view timer was set for."""
 
     def fired(self, kind: TimerKind, monotonic_ms: int) -> tuple[bool, list[SetTimer]]:
-        """Whether the timer was set and is due; then it is no longer set. A fire before its time sets it again."""
+        """Return whether the timer is due, and clear it if so. A timer that fired early is set again."""
         due = self._at.get(kind)
         if due is None:
             return False, []
@@ -36,7 +36,7 @@ class Timers:
         return True, []
 
     def want(self, kind: TimerKind, at_ms: int | None) -> list[SetTimer | CancelTimer]:
-        """Start the timer if it is not running, or cancel it where None is wanted. A running one keeps its time."""
+        """Start the timer, or cancel it if `at_ms` is None. A running timer keeps its deadline."""
         if at_ms is None:
             return [CancelTimer(kind)] if self._at.pop(kind, None) is not None else []
         if kind in self._at:
@@ -47,7 +47,7 @@ class Timers:
     def keep(
         self, here: Round, standing: Standing, now: Now, config: ReplicaConfig
     ) -> list[SetTimer | CancelTimer]:
-        """Have exactly the timers that the state calls for; the view timer anew where the view is another."""
+        """Set and cancel timers to match the state. The view timer restarts if the view has changed."""
         effects: list[SetTimer | CancelTimer] = []
         if self._timed_view != here.view:
             self._timed_view = here.view
@@ -57,13 +57,16 @@ class Timers:
         return effects
 
     def restart(self) -> list[SetTimer | CancelTimer]:
-        """Cancel all, so that the next wishes start them afresh."""
+        """Cancel all timers, so that the next step starts them again."""
         return [effect for kind in TimerKind for effect in self.want(kind, None)]
 
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """What the wish for timers depends on beside the round. `speaks`: may vote here."""
+    """The replica state outside the round that determines its timers.
+
+    `speaks` means that it may vote at this height.
+    """
 
     speaks: bool
     is_primary: bool
@@ -74,7 +77,7 @@ class Standing:
 def wanted_timers(
     here: Round, standing: Standing, now: Now, config: ReplicaConfig
 ) -> list[tuple[TimerKind, int | None]]:
-    """For each kind, when it would fire if it started now, or None where it must not run."""
+    """Return each timer's deadline if it started now, or None if it must not run."""
     if here.announced:
         return [(kind, None) for kind in TimerKind]
     expects = expects_progress(here, standing, now)
@@ -86,7 +89,7 @@ def wanted_timers(
     in_ms = {
         TimerKind.VIEW: view_timeout_ms(config, here.failures) if views else None,
         TimerKind.RESEND: (config.resend_ms if here.resent else config.resend_first_ms) if resends else None,
-        # The wall clock may jump: never sooner than a resend, and the due time is looked at again then.
+        # The wall clock may jump, so wait at least one resend interval and then check the due time again.
         TimerKind.HEARTBEAT: max(due - now.wall_ms, config.resend_ms) if beats else None,
     }
     return [(kind, None if ms is None else now.monotonic_ms + ms) for kind, ms in in_ms.items()]

@@ -19,16 +19,21 @@ from consilium.ledger.block import Block
 
 @dataclass(frozen=True, slots=True)
 class Mandate:
-    """The right to propose in a view above 0. `block` is what must be proposed again; None leaves the choice."""
+    """A primary's justification for proposing in a view above 0.
+
+    `block` must be re-proposed; if it is None, the primary may choose.
+    """
 
     justification: Justification
     block: Block | None
 
 
 def mandate(changes: list[tuple[int, ViewChange]], quorum: int) -> Mandate | None:
-    """From the verified view changes for one view, each with its validator's index; None without a quorum.
+    """Build a justification from a view's verified view changes and their validator indexes, or return None without a
+    quorum.
 
-    The highest prepared ones are preferred: to propose a prepared block again wastes nothing.
+    View changes with the highest prepared blocks are preferred, because re-proposing a prepared block wastes no
+    work.
     """
     if len(changes) < quorum:
         return None
@@ -49,7 +54,7 @@ def _rank(entry: tuple[int, ViewChange]) -> tuple[int, int]:
 
 
 def view_timeout_ms(config: ReplicaConfig, failures: int) -> int:
-    """How long a view may take after so many that failed: growing, capped (docs/internals/consensus.md, "Timers")."""
+    """Return the capped exponential view timeout after `failures` failed views (docs/internals/consensus.md)."""
     timeout, (times, parts) = config.view_timeout_ms, VIEW_TIMEOUT_GROWTH
     for _ in range(failures):
         timeout = timeout * times // parts

@@ -1,9 +1,9 @@
-"""The votes of one height: bounded tallies, what a quorum of them proves, and who contradicted himself.
+"""Bounded vote tallies for one height, from which certificates and equivocation evidence are built.
 
-A tally keeps, of each validator, at most one vote a view and VOTES_PER_VALIDATOR_MAX views, the highest: so a validator
-can push out its own votes only, and memory does not depend on what is sent. The first vote stays; a second one for the
-same view with another content is evidence. Views are numbers that a liar may choose freely; nothing here is indexed or
-sized by them (docs/internals/consensus.md, "Tallies").
+A tally keeps one vote per validator and view, for the highest VOTES_PER_VALIDATOR_MAX views. A validator can
+therefore evict only its own votes, and memory use is bounded. The first vote counts; a conflicting second one is
+evidence. A faulty validator can choose any view number, so nothing is indexed or sized by it
+(docs/internals/consensus.md, "Tallies").
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Tally(Generic[_M]):
         self._votes: list[dict[int, _M]] = [{} for _ in validators.keys]
 
     def add(self, vote: _M) -> Evidence | None:
-        """Count a verified vote, once. Returns evidence when its sender voted otherwise in this view before."""
+        """Count a verified vote once. Return evidence if it conflicts with its sender's earlier vote in this view."""
         index = self._validators.index(vote.sender)
         if index is None:
             return None
@@ -58,7 +58,7 @@ class Tally(Generic[_M]):
         return self._votes[index].get(view)
 
     def highest(self) -> list[int]:
-        """Of each validator that voted, its highest view."""
+        """Return the highest view of each validator that has voted."""
         return [max(votes) for votes in self._votes if votes]
 
     def every(self) -> list[_M]:
@@ -92,7 +92,7 @@ class VoteBook:
                 return self.changes.add(message)
 
     def against(self, quote: Quote) -> Evidence | None:
-        """Evidence, where a validator is quoted with something else than it said here."""
+        """Return evidence if an embedded vote conflicts with the validator's directly received vote."""
         match quote.kind:
             case VoteKind.PREPARE:
                 return against_quote(self.prepares.of(quote.validator, quote.view), quote)
@@ -107,7 +107,7 @@ class VoteBook:
         return None if index is None else self.pre_prepares.of(index, view)
 
     def votes_of(self, validator: bytes) -> list[Prepare | Commit | ViewChange]:
-        """All kept votes of one validator; a pre-prepare as the prepare that it is."""
+        """Return all stored votes of a validator. A pre-prepare is returned as a prepare."""
         index = self.validators.index(validator)
         if index is None:
             return []
@@ -120,12 +120,12 @@ class VoteBook:
         return None if signatures is None else PreparedCertificate(view, block_hash, signatures)
 
     def committed(self, height: int, view: int, block_hash: bytes) -> CommitCertificate | None:
-        """The certificate, once a quorum sealed this block in this view."""
+        """Return the commit certificate if a quorum sent commit votes for this block in this view."""
         seals = _quorum(self.commits.at(view), block_hash, self.validators.quorum)
         return None if seals is None else CommitCertificate(height, view, block_hash, seals)
 
     def preparers(self, block_hash: bytes) -> list[bytes]:
-        """Who prepared this block in any view, and so keeps its batches; by validator."""
+        """Return the validators that prepared this block in any view, and therefore hold its batches."""
         keys: dict[bytes, None] = {}
         for vote in self.prepares.every():
             if vote.block_hash == block_hash:
@@ -143,7 +143,7 @@ class VoteBook:
         return None
 
     def wanted(self, count: int) -> int:
-        """The highest view that at least `count` validators want to be in or above; 0 when fewer want any."""
+        """Return the highest view that at least `count` validators have requested or exceeded, or 0."""
         views = sorted(self.changes.highest(), reverse=True)
         return views[count - 1] if len(views) >= count else 0
 

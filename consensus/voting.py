@@ -1,7 +1,7 @@
-"""What a replica says in its view, made from its promise: so that it can say it again, in the same words.
+"""Build a replica's votes from its vote log, so that it can resend them unchanged.
 
-Signatures are deterministic (RFC 8032), and a vote is made of the promise alone; a repeated or restarted replica says
-byte for byte what it said. docs/internals/consensus.md, "Durable before sent".
+Signatures are deterministic (RFC 8032), and a vote depends only on the log, so a restarted replica sends the same
+bytes. See docs/internals/consensus.md, "Durable before sent".
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ def view_change(here: Round, key: SigningKey) -> ViewChange:
 
 
 def prepare(here: Round, key: SigningKey) -> PrePrepare | Prepare:
-    """The vote for the proposal: a primary's is its pre-prepare.
+    """Return the prepare vote for the proposal, or the pre-prepare if this replica is the primary.
 
-    A restarted primary can say its pre-prepare again in view 0 only: the justification of another is not kept. Its
-    prepare carries the same signature.
+    A restarted primary can resend its pre-prepare only in view 0, because justifications are not persisted. In
+    later views it sends a prepare, which has the same signature.
     """
     proposal = _proposal(here)
     if proposal.own and (here.view == 0 or proposal.justification is not None):
@@ -40,16 +40,16 @@ def prepare(here: Round, key: SigningKey) -> PrePrepare | Prepare:
 
 
 def commit(here: Round, key: SigningKey) -> Commit:
-    """The seal of the proposal."""
+    """Return the commit vote for the proposal."""
     block_hash = _proposal(here).block.hash
     return sign_commit(key, here.context.chain_id, here.context.height, here.view, block_hash)
 
 
 def everything(here: Round, key: SigningKey) -> list[Signed]:
-    """All that was said in the current view, as the promise has it.
+    """Return every vote that the vote log records for the current view.
 
-    Once sealed, the view change is not said again: it claimed what was prepared *before* this view, which the promise
-    has forgotten for something higher; and whoever still waits for this view is led by the proposal.
+    After a commit vote, the view change is omitted. It claimed what was prepared *before* this view, which the log
+    has since overwritten. The proposal brings any waiting replica into the view.
     """
     votes = here.promise.votes
     if votes.view != here.view:
@@ -66,5 +66,5 @@ def everything(here: Round, key: SigningKey) -> list[Signed]:
 
 def _proposal(here: Round) -> Proposal:
     if here.proposal is None:
-        raise InvariantBroken("a vote without a proposal")
+        raise InvariantBroken("cannot vote without a proposal")
     return here.proposal

@@ -1,1 +1,1 @@
-"""What is agreed on: transactions, blocks, proofs, state. Pure: no clock, no chance, no input or output."""
+"""The deterministic core: transactions, blocks, proofs and state. It uses no clock, randomness or I/O."""

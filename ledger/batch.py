@@ -1,8 +1,8 @@
-"""Transactions travel and are agreed on in batches.
+"""Batches, the unit in which transactions are distributed and ordered.
 
-The node that seals a batch signs it, so that quotas can be held per author and a malformed batch has a name. The
-digest is over the author, its sequence number and an RFC 6962 root of the transactions' raw bytes: a proof that a
-transaction is in a batch is short, and a batch's digest fixes every byte of it.
+The node that creates a batch signs it, so that quotas apply per author and a malformed batch is attributable. The
+digest covers the author, its sequence number and an RFC 6962 root of the raw transactions. It commits to every byte
+and allows short inclusion proofs.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ _BATCH_SIGNATURE_TAG: Final = Tag("consilium/batch-signature/1")
 
 
 class Batch(codec.Wire, frozen=True):
-    """`author` is the validator's key; `sequence` counts the author's batches and makes equal contents distinct."""
+    """A signed list of transactions.
+
+    `author` is a node key, and `sequence` distinguishes its batches with equal contents.
+    """
 
     version: codec.Uint
     chain_id: codec.Bytes32
@@ -40,12 +43,12 @@ class Batch(codec.Wire, frozen=True):
     signature: codec.Bytes64
 
     def digest(self) -> Digest:
-        """The batch's name in a block: 32 bytes. The signature is outside it."""
+        """Return the 32-byte digest that identifies the batch in a block. It excludes the signature."""
         return batch_digest(self.chain_id, self.author, self.sequence, merkle_root(self.transactions))
 
 
 def batch_digest(chain_id: bytes, author: bytes, sequence: int, root: bytes) -> Digest:
-    """The digest of a batch from its parts: what an inclusion proof ends in."""
+    """Compute a batch's digest from its fields and the Merkle root of its transactions."""
     return _BATCH_TAG.digest(chain_id, author, sequence.to_bytes(8, "big"), root)
 
 
@@ -94,7 +97,7 @@ def open_batch(raw: bytes, chain_id: bytes) -> tuple[Batch, Digest]:
     """Decode a batch and check its author's signature, not yet its transactions. Raises Refused."""
     batch = codec.decode(raw, Batch, BATCH_BYTES_MAX)
     if batch.version != BATCH_VERSION or batch.chain_id != chain_id:
-        raise Refused("batch.malformed", "another version or another chain")
+        raise Refused("batch.malformed", "the batch has another version or another chain")
     digest = batch.digest()
     if not verify(batch.author, _BATCH_SIGNATURE_TAG.digest(digest), batch.signature):
         raise Refused("batch.malformed", "the author's signature does not verify")
@@ -115,7 +118,7 @@ def verify_batch(
 def verify_opened(
     batch: Batch, digest: Digest, raw: bytes, known: dict[bytes, Verified[Transaction]] | None = None
 ) -> VerifiedBatch:
-    """As `verify_batch`, of what `open_batch` returned for the same bytes."""
+    """Run the checks of `verify_batch` on the result of `open_batch` for the same bytes."""
     chain_id = batch.chain_id
     cache = known if known is not None else {}
     return batch_of(
@@ -126,7 +129,7 @@ def verify_opened(
 def batch_of(
     batch: Batch, digest: Digest, raw: bytes, transactions: Sequence[Verified[Transaction]]
 ) -> VerifiedBatch:
-    """What `open_batch` returned for `raw`, with its transactions, each verified. Raises ValueError for others."""
+    """Combine the result of `open_batch` with its verified transactions. Raises ValueError if they do not match."""
     if [transaction.raw for transaction in transactions] != batch.transactions:
         raise ValueError("these are not the transactions of the batch")
     return VerifiedBatch(batch.author, digest, raw, tuple(transactions), _proof=_PROOF)

@@ -1,11 +1,11 @@
-"""Header, block, seal and commit certificate.
+"""Block headers, blocks, commit signatures (seals) and commit certificates.
 
-A header names the ordered batches by their root and carries the roots of its **parent's** execution, so agreement on
-a block never waits for its own execution. The view is outside the hash: a block that is proposed again in a later
-view is the same block. A seal does sign the view, and a certificate names one view: seals of different views must
-never add up, or two blocks could be certified at one height (docs/internals/consensus.md, "Seals").
+A header commits to the ordered batches and carries the roots of its **parent's** execution, so consensus on a block
+never waits for its execution. The block hash excludes the view, so a re-proposed block keeps its hash. A commit
+signature does cover the view, and a certificate has a single view. If signatures from different views could be
+combined, two blocks could be certified at one height (docs/internals/consensus.md, "Seals").
 
-Certificates differ from node to node (any quorum will do) and are never part of agreed bytes.
+Certificates differ between nodes, because any quorum is valid. They are never part of the consensus data.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ BLOCK_VERSION: Final = 1
 BLOCK_BATCHES_MAX: Final = 64
 BLOCK_PAYLOAD_BYTES_MAX: Final = 4 * 1024 * 1024
 BLOCK_TRANSACTIONS_MAX: Final = 4_096
-"""A block whose batches pass one of these two together is never prepared by an honest replica."""
+"""An honest replica never prepares a block whose batches exceed either of these totals."""
 HEADER_BYTES_MAX: Final = 1_024
 BLOCK_BYTES_MAX: Final = HEADER_BYTES_MAX + BLOCK_BATCHES_MAX * 40
 CERTIFICATE_BYTES_MAX: Final = 128 + VALIDATORS_MAX * 80
 HEARTBEAT_MS: Final = 30_000
-"""An idle chain makes an empty block when so much time has passed since the last one: block time must never freeze."""
+"""The interval at which an idle chain produces an empty block, so that block time keeps advancing."""
 
 _HEADER_TAG: Final = Tag("consilium/header/1")
 _SEAL_TAG: Final = Tag("consilium/seal/1")
@@ -39,10 +39,11 @@ ZERO_DIGEST: Final = Digest(bytes(32))
 
 
 class Header(codec.Wire, frozen=True):
-    """Times are milliseconds since 1970 (UTC). `lost` is a bit mask over the validators, in the order of keys.
+    """A block header. Times are Unix milliseconds. `lost` is a bitmask, in key order, of validators that missed their
+    turn as primary.
 
-    `state_root` and `receipts_root` certify the parent's execution; `history_root` is the RFC 6962 root over the
-    hashes of all earlier headers, genesis first.
+    `state_root` and `receipts_root` certify the parent's execution. `history_root` is the RFC 6962 root over the
+    hashes of all earlier headers, starting with genesis.
     """
 
     version: codec.Uint
@@ -78,7 +79,6 @@ class Block(codec.Wire, frozen=True):
 
     @property
     def height(self) -> int:
-        """The header's height."""
         return self.header.height
 
 
@@ -95,7 +95,7 @@ def decode_block(raw: bytes) -> Block:
 
 
 def check_block_form(block: Block) -> None:
-    """What can be checked of a block without state. Raises Refused `block.malformed`."""
+    """Run the block checks that need no state. Raises Refused `block.malformed`."""
     if block.header.version != BLOCK_VERSION:
         raise Refused("block.malformed", f"block version {block.header.version}; known: {BLOCK_VERSION}")
     if len({*block.batches}) != len(block.batches):
@@ -105,29 +105,29 @@ def check_block_form(block: Block) -> None:
 
 
 def seal_digest(chain_id: bytes, height: int, view: int, block_hash: bytes) -> Digest:
-    """What a commit vote signs."""
+    """Return the digest that a commit vote signs."""
     return _SEAL_TAG.digest(chain_id, height.to_bytes(8, "big"), view.to_bytes(8, "big"), block_hash)
 
 
 def sign_seal(key: SigningKey, chain_id: bytes, height: int, view: int, block_hash: bytes) -> bytes:
-    """A seal: 64 bytes."""
+    """Return the 64-byte commit signature for a block."""
     return key.sign(seal_digest(chain_id, height, view, block_hash))
 
 
 def verify_seal(key: bytes, chain_id: bytes, height: int, view: int, block_hash: bytes, seal: bytes) -> bool:
-    """Whether `key` sealed this block in this view."""
+    """Return whether `seal` is a valid commit signature by `key` for this block and view."""
     return verify(key, seal_digest(chain_id, height, view, block_hash), seal)
 
 
 class Seal(codec.Wire, frozen=True):
-    """`validator` is the index in the validator set of the certificate's height."""
+    """A commit signature. `validator` is an index into the validator set of the certificate's height."""
 
     validator: Annotated[int, msgspec.Meta(ge=0, lt=VALIDATORS_MAX)]
     signature: codec.Bytes64
 
 
 class CommitCertificate(codec.Wire, frozen=True):
-    """Exactly a quorum of valid seals of one view, sorted by validator: proof that the block is decided."""
+    """Proof that a block is decided: exactly a quorum of commit signatures from one view, sorted by validator."""
 
     height: codec.Uint
     view: codec.Uint
@@ -142,16 +142,25 @@ def verify_certificate(
     indexes = [seal.validator for seal in certificate.seals]
     if len(indexes) != validators.quorum:
         raise Refused(
-            "certificate.invalid", f"{len(indexes)} seals; exactly {validators.quorum} make a certificate"
+            "certificate.invalid",
+            f"found {len(indexes)} commit signatures, but a certificate needs exactly {validators.quorum}",
         )
     if any(later <= earlier for earlier, later in itertools.pairwise(indexes)):
-        raise Refused("certificate.invalid", "the seals are not sorted by validator, or one seals twice")
+        raise Refused(
+            "certificate.invalid",
+            "the commit signatures are not sorted by validator, or a validator signed twice",
+        )
     if indexes[-1] >= validators.n:
-        raise Refused("certificate.invalid", f"validator {indexes[-1]} of {validators.n}")
+        raise Refused(
+            "certificate.invalid",
+            f"validator index {indexes[-1]} is out of range for {validators.n} validators",
+        )
     digest = seal_digest(chain_id, certificate.height, certificate.view, certificate.block_hash)
     for seal in certificate.seals:
         if not verify(validators.keys[seal.validator], digest, seal.signature):
-            raise Refused("certificate.invalid", f"the seal of validator {seal.validator} does not verify")
+            raise Refused(
+                "certificate.invalid", f"the commit signature of validator {seal.validator} does not verify"
+            )
 
 
 def check_certified(

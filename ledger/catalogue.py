@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 
 class CatalogueEntry(NamedTuple):
-    """Why it happens and what the reader of the message can do."""
+    """The cause of an error and the action that resolves it."""
 
     cause: str
     remedy: str
@@ -23,29 +23,29 @@ _entry = CatalogueEntry
 AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
     "Commands and configuration": {
         "cli.bad_value": _entry(
-            "An argument does not have the form that the command expects: an id that is not 32 hexadecimal digits, "
-            "say, or a time that is neither a date nor a duration.",
+            "An argument has the wrong format, such as an id that is not 32 hexadecimal digits or a time "
+            "that is neither a date nor a duration.",
             "Correct the argument that the message names. The command's `--help` has an example.",
         ),
         "cli.core_dumps": _entry(
-            "The system does not let this process rule out core dumps, which would contain its keys.",
-            "Allow setrlimit(RLIMIT_CORE) and prctl(PR_SET_DUMPABLE): a sandbox around the program forbids them.",
+            "The operating system did not let this process disable core dumps, which would contain its keys.",
+            "Configure the program's sandbox to allow setrlimit(RLIMIT_CORE) and prctl(PR_SET_DUMPABLE).",
         ),
         "cli.internal": _entry(
             "The command ran into a bug.",
-            "Report the message and the traceback above it, with the command that you gave. Read them first: nothing "
-            "personal should be in them.",
+            "Report the message, the traceback and the command that you ran. Check first that they contain "
+            "no personal data.",
         ),
         "cli.no_room": _entry(
-            "The disk has too little room for the file that is to be written.",
-            "Free some room, or name a folder on another disk. What came of a file before is kept, and gone on with.",
+            "The disk has too little free space for the output file.",
+            "Free some space, or choose a folder on another disk. A partial download is kept and resumed.",
         ),
         "cli.unreadable": _entry(
             "A file that the command was given does not exist or cannot be read.",
             "Check the path, and that this user may read the file.",
         ),
         "cli.unwritable": _entry(
-            "The command cannot write its result where it was told to.",
+            "The command cannot write to the output path.",
             "Check the folder, its permissions and the free space. A file that already exists is not overwritten.",
         ),
         "config.insecure_file": _entry(
@@ -58,8 +58,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Change the value: the message names the file, the key and what was expected.",
         ),
         "config.malformed": _entry(
-            "The file is not what its name promises: it is not UTF-8, not TOML, or too long.",
-            "Correct the line that the message names, or write the file anew with `consilium node init`.",
+            "The file is not valid UTF-8, is not valid TOML, or is too long.",
+            "Correct the line that the message names, or recreate the file with `consilium node init`.",
         ),
         "config.malformed_secret": _entry(
             "A secret file does not hold a secret of the expected form.",
@@ -67,157 +67,163 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "config.missing": _entry(
             "A file that the node needs is missing.",
-            "Check the path: a relative one starts at the configuration file's folder. If the folder is empty, mount "
-            "its disk. For a new node, `consilium node init` makes the files, and `consilium node join` brings "
-            "`genesis.json`.",
+            "Check the path; relative paths start at the configuration file's folder. If the folder is "
+            "empty, mount its disk. For a new node, `consilium node init` creates the files, and `consilium "
+            "node join` adds `genesis.json`.",
         ),
         "config.unreadable": _entry(
             "The system does not let this process read the file.",
-            "Run the program as the user that the node runs as (`sudo -u USER`). If the file is not that user's, give "
-            "it to them (`chown`).",
+            "Run the program as the node's user (`sudo -u USER`). If that user does not own the file, "
+            "change its owner (`chown`).",
         ),
     },
     "Founding a network": {
         "clock.apart": _entry(
-            "A duration such as `30d` counts from block time, which is more than a minute from what the clocks of a "
-            "quorum of validators say: the chain stands still, or it once followed clocks that were wrong.",
-            "Give the moment itself, with its date and zone: the message has it. `consilium node status` says whether "
-            "the chain stands still.",
+            "A duration such as `30d` counts from block time, which differs from the clocks of a validator "
+            "quorum by more than a minute. The chain has stalled, or it followed incorrect clocks earlier.",
+            "Give an absolute time with date and time zone, as the message shows. `consilium node status` "
+            "reports whether the chain has stalled.",
         ),
         "clock.bad_step": _entry(
-            "The clock of a test network only goes forward, and stays within a hundred years of this computer's.",
-            "Give a time of zero or more; found a new cluster where too much has passed, or for an earlier time.",
+            "A test network's clock can only move forward, and must stay within a hundred years of this "
+            "computer's clock.",
+            "Advance the clock by zero or more. Create a new cluster if the limit is reached or you need an "
+            "earlier time.",
         ),
         "clock.malformed": _entry(
-            "The file with the clock of a test network is damaged, or no such file.",
-            "Check CONSILIUM_TEST_CLOCK: it names `clock.json` in the cluster's folder. Found a new cluster where that "
-            "file is damaged.",
+            "The test network's clock file is damaged, or the file is not a clock file.",
+            "Check that CONSILIUM_TEST_CLOCK points to `clock.json` in the cluster's folder. If that file "
+            "is damaged, create a new cluster.",
         ),
         "clock.other_network": _entry(
             "CONSILIUM_TEST_CLOCK names the clock of another network.",
             "Remove the variable from the environment, or name the clock of this test network.",
         ),
         "founding.already_joined": _entry(
-            "The node's folder has the genesis of another network, or is a founder's, whom nobody need invite.",
-            "Check which file and which folder you meant. Another network or another node takes another folder: they "
+            "The node's folder holds the genesis of another network, or belongs to a founding member, which "
+            "needs no invitation.",
+            "Check the file and the folder. Each network and each node needs its own folder, because they "
             "never share keys.",
         ),
         "founding.bad_address": _entry(
-            "The address at which other nodes are to reach this one is no address, or has port 0, which nobody can "
-            "dial.",
+            "The node's advertised address is invalid or has port 0, so other nodes cannot connect to it.",
             "Give `host:port` or `[IPv6]:port`, with the port that the node listens on.",
         ),
         "founding.bad_card": _entry(
-            "The file is not a founding card, or was changed after its institution signed it.",
+            "The file is not a founding card (a signed validator descriptor), or was changed after its "
+            "institution signed it.",
             "Ask the institution for its card again. `consilium node init` prints it, and keeps it as `card.json` in "
             "the node's folder.",
         ),
         "founding.bad_cards": _entry(
-            "These cards cannot found a network together: there are none or too many, or two share a key or an "
-            "address.",
-            "Give the card of each founder once, from one to sixty of them. The message says which two collide.",
+            "Cannot create a network from these founding cards: there are none or too many, or two share a "
+            "key or an address.",
+            "Give each founder's card once, for one to sixty founders. The message names the two that "
+            "conflict.",
         ),
         "founding.bad_terms": _entry(
-            "The founders' terms have an unknown setting, a value out of bounds, or a role for somebody who is no "
-            "founder.",
-            "The message says which. docs/reference/contracts.md explains the settings.",
+            "The genesis terms contain an unknown setting, an out-of-range value, or a role for an "
+            "institution that is not a founder.",
+            "Correct the entry that the message names. docs/reference/contracts.md explains the settings.",
         ),
         "founding.folder_taken": _entry(
-            "The folder cannot be made, or is not empty.",
+            "The folder cannot be created, or is not empty.",
             "Give a new folder, or an empty one that this user may write to. Nothing is ever overwritten.",
         ),
         "founding.not_a_founder": _entry(
             "The genesis document does not name this node as a validator.",
-            "Found the network with this node's card among the others. Or join with `--newcomer`, and have the "
-            "institutions vote for its key; or make the folder with `--observer`, for a node that follows without "
-            "voting.",
+            "Include this node's card when you create the network. Alternatively, join with `--newcomer` "
+            "and have the institutions vote on its key, or create the folder with `--observer` for a "
+            "non-voting node.",
         ),
         "genesis.malformed": _entry(
-            "The genesis file is damaged or was changed, or the file is something else. A node's data is not "
+            "The genesis file is damaged, was modified, or is not a genesis file. The node's data is not "
             "affected.",
             "Get it from the network's founders or from another node's folder again, compare the chain id with them, "
             "and start again.",
         ),
         "genesis.wrong_network": _entry(
-            "The node belongs to another network than the one that was meant.",
+            "The node belongs to a different network from the expected one.",
             "Check the address. `consilium network show` reads the chain id from a genesis file.",
         ),
     },
     "Invitations": {
         "invitation.damaged": _entry(
-            "The file is no invitation, or not all of it arrived: mail programs cut and reflow text.",
-            "Have it sent again, as an attachment or in an archive.",
+            "The file is not an invitation, or is incomplete. Email programs often truncate or reflow text.",
+            "Ask the sender to resend it as an attachment or in an archive.",
         ),
         "invitation.no_answer": _entry(
-            "The node that gave out the invitation was not reached. The message says at which address, and why.",
-            "Start your node: it calls again until it is heard. If the other one runs, ask its institution whether its "
-            "address is right and its port open.",
+            "Cannot reach the node that issued the invitation. The message gives the address and the reason.",
+            "Start your node; it retries until it connects. If the inviting node is running, ask its "
+            "institution to check its address and that its port is open.",
         ),
         "invitation.over": _entry(
-            "The invitation's time has run out, and nobody had come with it.",
-            "Ask for another one: `consilium network invite`. Your folder stays as it is, and joins with the new file.",
+            "The invitation expired before it was used.",
+            "Ask for a new one (`consilium network invite`). You can join with the same folder and the new "
+            "file.",
         ),
         "invitation.taken_back": _entry(
-            "The inviting institution has taken the invitation back, or made another for the same name.",
-            "Use the newest file that it sent, or ask it.",
+            "The inviting institution revoked the invitation, or replaced it with another for the same name.",
+            "Use the newest invitation file, or contact the institution.",
         ),
         "invitation.too_many": _entry(
-            "The node has as many invitations open as it may.",
-            "Take some back with `consilium network invite DIR --take-back NAME`, or wait until they end.",
+            "The node has reached its limit of open invitations.",
+            "Revoke some with `consilium network invite DIR --take-back NAME`, or wait until they expire.",
         ),
         "invitation.unknown": _entry(
-            "The node knows no such invitation.",
-            "Compare the name with `invitations` in `consilium node status`. A newcomer asks whoever sent the file for "
-            "another one: it may have ended.",
+            "The node has no such invitation.",
+            "Compare the name with `invitations` in `consilium node status`. If you are joining, the "
+            "invitation may have expired: ask the sender for a new one.",
         ),
         "invitation.used": _entry(
-            "Another node has joined with this invitation: each is good for one.",
-            "Go on in the folder where you used it first. If that was not you, tell the inviting institution at once: "
-            "it withdraws what it proposed, and sends you another.",
+            "Another node has already used this single-use invitation.",
+            "Continue in the folder where you first used it. If you did not use it, tell the inviting "
+            "institution immediately, so that it can withdraw its proposal and send a new invitation.",
         ),
     },
     "What `consilium doctor` finds": {
         "key.doubled": _entry(
-            "Two nodes run with one key. They vote against each other, which the network takes for a lie, and other "
-            "nodes are connected now to the one, now to the other.",
-            "Stop one of them for good. A second node of the institution has a folder of its own: `consilium node "
-            'init`. If the other node is not yours, follow "Lost or stolen key" in docs/guides/operators/runbook.md.',
+            "Two nodes are running with the same key. Their votes conflict, which the network treats as "
+            "equivocation, and peers alternate between the two.",
+            "Stop one of them permanently. A second node needs its own folder (`consilium node init`). If "
+            'the other node is not yours, follow "Lost or stolen key" in docs/guides/operators/runbook.md.',
         ),
         "node.key_not_taken": _entry(
-            "The ledger has another key for the node, and the node has not gone over to it in time.",
-            "See `consilium node status` and the node's log. Once the node runs, it takes the key by itself; start it "
-            "if it does not.",
+            "The ledger lists a new key for this node, but the node did not switch to it in time.",
+            "Check `consilium node status` and the node's log. Start the node if it is stopped; a running "
+            "node switches keys automatically.",
         ),
         "node.removed": _entry(
-            "The institutions voted this node out of the validators. Other nodes hang up on it, and it learns of no "
-            "further block.",
-            "Ask an institution that runs a validator why. Another vote lets the node in again: `consilium governance "
-            "propose --add-validator card.json`; with a proved fault, it takes a node with a new key.",
+            "The institutions voted to remove this node from the validator set. Peers disconnect it, and it "
+            "receives no more blocks.",
+            "Ask a validator's institution for the reason. A new vote can readmit the node: `consilium "
+            "governance propose --add-validator card.json`. After a proven fault, the node needs a new key.",
         ),
     },
     "Talking to a node": {
         "institutions.unreached": _entry(
-            "This node has no way to the institution's own node, or got no answer from it.",
-            "Ask again later, or ask that institution's node yourself.",
+            "This node has no route to the institution's node, or received no response from it.",
+            "Retry later, or send the request directly to that institution's node.",
         ),
         "rpc.answer_too_large": _entry(
-            "The answer is larger than one message may be.",
-            "Ask for less at a time: fewer requests in a batch, fewer events, a lower limit.",
+            "The response exceeds the message size limit.",
+            "Request less data: fewer requests in a batch, fewer events, or a lower limit.",
         ),
         "rpc.behind": _entry(
-            "The node has not caught up with what this program did last, so its answer would be out of date.",
-            "Ask again, or give the program the addresses of other nodes too.",
+            "The node has not yet caught up with this client's last transaction, so its response would be "
+            "stale.",
+            "Retry, or configure the client with the addresses of more nodes.",
         ),
         "rpc.busy": _entry(
-            "The node already runs as many calls as it may.",
+            "The node has reached its limit of concurrent calls.",
             "Wait for `retry_after_ms`, then send the request again.",
         ),
         "rpc.forbidden_host": _entry(
-            "The request names a host or a web origin that is not on the node's list.",
+            "The request's host or web origin is not on the node's allowlist.",
             "Add the host to `hosts` or the origin to `cors_origins`, under `[rpc]` in the node's configuration.",
         ),
         "rpc.internal": _entry(
-            "The node has a bug, or the machine under it failed.",
+            "The node hit a bug, or its machine failed.",
             "Look in the node's log for the reference that the message gives, and report it.",
         ),
         "rpc.invalid_params": _entry(
@@ -225,15 +231,15 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Change the parameter that the message names; `rpc.discover` lists the parameters of each method.",
         ),
         "rpc.invalid_request": _entry(
-            "The JSON is not a JSON-RPC 2.0 request, or passes a limit on its form.",
+            "The JSON is not a JSON-RPC 2.0 request, or exceeds a structural limit.",
             "Send `jsonrpc`, `method`, `params` and `id` as the specification describes them.",
         ),
         "rpc.parse_error": _entry(
-            "The bytes are not strict JSON in UTF-8, or an object has a member twice.",
-            "Encode the request with a JSON library; the message says where reading stopped.",
+            "The request is not strict JSON in UTF-8, or an object has a duplicate key.",
+            "Encode the request with a JSON library. The message says where parsing failed.",
         ),
         "rpc.remote_error": _entry(
-            "The other end answered with something that this client does not understand.",
+            "The server sent a response that this client does not understand.",
             "Check that the address is a node's RPC address, and that client and node have the same version.",
         ),
         "rpc.request_too_large": _entry(
@@ -242,22 +248,22 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "rpc.shutting_down": _entry(
             "The node is being stopped.",
-            "Connect again, or to another node, and go on after the last cursor.",
+            "Reconnect to this node or another, and resume from the last cursor.",
         ),
         "rpc.slow_subscriber": _entry(
             "The subscriber read its events too slowly, and was dropped.",
             "Subscribe again after the last cursor: nothing is lost. Read faster, or ask for fewer kinds of event.",
         ),
         "rpc.timeout": _entry(
-            "No answer came in the time that was given.",
-            "Ask again. A transaction may have been committed after all: its receipt tells.",
+            "The request timed out.",
+            "Retry. A transaction may still have been committed, so check its receipt.",
         ),
         "rpc.too_many_subscriptions": _entry(
-            "The connection has as many subscriptions as it may.",
+            "The connection has reached its subscription limit.",
             "End one with `events.unsubscribe`, or open another connection.",
         ),
         "rpc.unauthorised": _entry(
-            "The method is for the node's own institution, and takes the node's bearer token.",
+            "The method is restricted to the node's own institution and requires the node's bearer token.",
             "Send the token from the node's token file: `Authorization: Bearer TOKEN`.",
         ),
         "rpc.unknown_method": _entry(
@@ -265,7 +271,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the name: `rpc.discover` lists the methods.",
         ),
         "rpc.unreachable": _entry(
-            "No node answers at the given addresses.",
+            "No node responds at the given addresses.",
             "Check the addresses, and that the node runs; `ports.json` in its data folder has its ports.",
         ),
         "rpc.unsupported_media": _entry(
@@ -273,17 +279,19 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Send `Content-Type: application/json` and no `Content-Encoding`.",
         ),
         "rpc.websocket_needed": _entry(
-            "The method sends events, and so takes a WebSocket.",
+            "The method streams events and requires a WebSocket.",
             "Open `ws://NODE/rpc` and call the method there.",
         ),
         "portal.missing": _entry(
-            "The node serves no portal: it was installed without, or is of an earlier version.",
+            "The node does not serve the portal. It was installed without the portal, or its version is too "
+            "old.",
             "In a checkout, `scripts/portal` builds it. Elsewhere install Consilium without CONSILIUM_PORTAL=0, and "
             "restart the node.",
         ),
         "portal.other_page": _entry(
-            "The file is not the page of this version: it is another version's, or somebody changed it.",
-            "Do not open it. Save the page anew with `consilium portal --save FILE`.",
+            "The file does not match this version's portal page. It is from another version, or was "
+            "modified.",
+            "Do not open it. Save the page again with `consilium portal --save FILE`.",
         ),
     },
     "Transactions": {
@@ -292,7 +300,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Encode the value with the codec that the documentation names, and send it again.",
         ),
         "codec.newer_version": _entry(
-            "A newer program wrote this, in a form that this one does not know. Nothing says that it is damaged.",
+            "A newer version of the program wrote this data in a format that this version cannot read. "
+            "There is no sign of damage.",
             "Update this program, then try again. Keep the file as it is.",
         ),
         "codec.not_canonical": _entry(
@@ -304,37 +313,40 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Split the value; the message names the limit.",
         ),
         "contract.fault": _entry(
-            "The contract has a bug that this operation ran into. Every node met it alike, and nothing was changed.",
+            "The operation triggered a bug in the contract. It failed identically on every node and changed "
+            "nothing.",
             "Report the operation to the project.",
         ),
         "contract.founding_only": _entry(
-            "The operation belongs in the genesis document only, or does not belong there.",
-            "In a running network institutions are admitted and settings changed by vote, and an institution enrols "
-            "everybody else.",
+            "The operation is only valid in the genesis document, or is not valid there.",
+            "In a running network, use a vote to admit institutions and change settings. Institutions enrol "
+            "all other identities.",
         ),
         "mempool.author_full": _entry(
-            "Too many undecided batches of this author are waiting.",
-            "Nothing to do: the author's node sends them again once blocks are decided.",
+            "Too many uncommitted batches from this node are pending.",
+            "No action is needed. The originating node resends them once blocks are committed.",
         ),
         "mempool.full": _entry(
-            "The node holds as many waiting transactions as it may.",
-            "Send the transaction again after the time that the answer names, or to another node.",
+            "The node's mempool has reached its limit of pending transactions.",
+            "Resend the transaction after the delay given in the response, or send it to another node.",
         ),
         "quota.member_full": _entry(
-            "The institution has added as much state in a day as a member may.",
-            "Wait: room comes back evenly over the day. Or have the members vote for a larger quota.",
+            "The institution has used up its daily quota of ledger state.",
+            "Wait, because the quota refills evenly over the day, or ask the members to vote for a larger "
+            "quota.",
         ),
         "quota.patient_full": _entry(
-            "The patient has added as much state in thirty days as a patient may.",
-            "Wait: room comes back evenly over the thirty days. What takes rights away is never refused.",
+            "The patient has used up their thirty-day quota of ledger state.",
+            "Wait, because the quota refills evenly over thirty days. Operations that revoke rights are "
+            "never subject to the quota.",
         ),
         "transaction.bad_signature": _entry(
             "The signature does not match the transaction and its key.",
-            "Sign the transaction with the private half of the key that it carries.",
+            "Sign the transaction with the private key that matches its public key.",
         ),
         "transaction.duplicate": _entry(
             "A transaction with this id is already known.",
-            "Nothing is lost: ask for the receipt of this id.",
+            "Nothing is lost. Request the receipt for this id.",
         ),
         "transaction.expired": _entry(
             "Block time has reached the transaction's `valid_until`.",
@@ -345,17 +357,18 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Put at least one operation into it.",
         ),
         "transaction.postponed": _entry(
-            "The block that named the transaction had no weight left for it.",
-            "Nothing to do: the node that took it in puts it into a later block. Ask for its receipt, or submit it "
-            "again.",
+            "The block that included the transaction reached its weight limit before executing it.",
+            "No action is needed. The node that accepted it puts it into a later block. Request its "
+            "receipt, or submit it again.",
         ),
         "transaction.too_far_ahead": _entry(
             "`valid_until` is further ahead of block time than VALIDITY_MAX_MS.",
             "Sign it again with an earlier `valid_until`, and check this computer's clock.",
         ),
         "transaction.too_heavy": _entry(
-            "The operations weigh more than TRANSACTION_WEIGHT_MAX, by their size or by what state adds to it.",
-            "Put fewer operations into one transaction, or name less in each.",
+            "The operations exceed TRANSACTION_WEIGHT_MAX, because of their size or the state that they "
+            "touch.",
+            "Put fewer operations into the transaction, or make each operation smaller.",
         ),
         "transaction.unknown": _entry(
             "No transaction with this id is in the chain.",
@@ -363,8 +376,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "transaction.unknown_operation": _entry(
             "No contract of this network knows the operation.",
-            "Check the operation's name. `consilium governance rules` shows which rules the network runs: those that "
-            "have the operation may have to be switched on first.",
+            "Check the operation's name. `consilium governance rules` shows the active contract versions; "
+            "the version that has the operation may need to be activated first.",
         ),
         "transaction.wrong_chain": _entry(
             "The transaction names another chain.",
@@ -381,36 +394,37 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Report the author's node id to its institution: an honest node does not send this.",
         ),
         "batch.too_heavy": _entry(
-            "The batch weighs more than BATCH_WEIGHT_MAX: executing it could keep every node from voting.",
-            "Report the author's node id to its institution: an honest node does not seal this.",
+            "The batch exceeds BATCH_WEIGHT_MAX. Executing it could prevent every node from voting.",
+            "Report the author's node id to its institution: an honest node does not create such a batch.",
         ),
         "block.malformed": _entry(
             "The block's parts do not match its header.",
             "Ask another node for the block, and report the one that served this.",
         ),
         "certificate.invalid": _entry(
-            "The commit certificate is not exactly a quorum of valid seals for the block.",
+            "The commit certificate does not contain exactly a quorum of valid commit signatures for the "
+            "block.",
             "Ask another node, and report the one that served this.",
         ),
         "chain.before_snapshot": _entry(
-            "This node joined with a snapshot of the state. Of what came before it has the headers, but neither "
-            "transactions nor events: it cannot list them, nor say that there were none.",
+            "This node joined from a state snapshot. It has headers for earlier blocks, but not their "
+            "transactions or events, so it cannot list them or confirm that there were none.",
             "Ask a node that has followed the chain from genesis or from an earlier snapshot. `sync.base_height` in "
             "`consilium node status` is the height at which a node began; 0 is genesis.",
         ),
         "chain.contradicted": _entry(
-            "The validators agreed on something else than this node computed, so it has stopped. Most often its "
-            "program has other rules than theirs; otherwise its store is damaged.",
-            "Compare its version with theirs: `consilium node status` on one of them says under `peers` which "
-            "programs are not `same`. Install what they run, then run `consilium node resync DIR` and start: the "
-            "chain, whose state is not the network's, is set aside and fetched anew; envelopes and shares stay. If it "
-            "happens again with the same version, report it with the message above.",
+            "The node halted because its execution result differs from the one that the validators "
+            "certified. Usually it runs different contract versions; otherwise its store is damaged.",
+            "Compare versions: on another validator, `consilium node status` shows under `peers` which "
+            "programs are not `same`. Install the version that they run, run `consilium node resync DIR`, "
+            "and start the node. The diverged chain is set aside and downloaded again; envelopes and key "
+            "shares are kept. If it happens again with the same version, report it with the message above.",
         ),
         "chain.height_pruned": _entry(
-            "What belongs to this height is no longer kept here. State and its proofs are kept for PROOF_HEIGHTS "
-            "heights, batches and receipts for `[storage] keep_blocks` blocks where that is set.",
-            "Ask for a later height, or ask a node that keeps more (`keep_blocks = 0` keeps all). A receipt that was "
-            "issued in time stays valid for ever, and can still be extended.",
+            "This node has pruned the data for this height. It keeps state and proofs for PROOF_HEIGHTS "
+            "heights, and batches and receipts for `[storage] keep_blocks` blocks if that is set.",
+            "Request a later height, or use a node that keeps more (`keep_blocks = 0` keeps everything). "
+            "Receipts that were already issued remain valid and can still be extended.",
         ),
         "chain.unknown_height": _entry(
             "The height is above this node's tip.",
@@ -419,7 +433,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "evidence.invalid": _entry(
             "The evidence does not hold two different contents, signed by one validator for the same kind of vote, "
             "height and view of this chain.",
-            "Nothing to do: it convinces nobody. Whoever sent it is mistaken or malicious.",
+            "No action is needed, because invalid evidence is ignored. Its sender is faulty or malicious.",
         ),
         "receipt.cannot_extend": _entry(
             "The receipt cannot be extended to that height: it is not above the receipt's own header, or it is below "
@@ -432,18 +446,18 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "receipt.not_certified": _entry(
             "The next block, which certifies this height's execution, is not committed yet.",
-            "Ask again in a moment.",
+            "Retry in a moment.",
         ),
         "receipt.too_many_changes": _entry(
             "The receipt would have to carry more changes of the validator set than SET_CHANGES_MAX.",
             "Choose a later header that the verifier trusts, and ask for a receipt that starts from it.",
         ),
         "receipt.untrusted": _entry(
-            "The receipt starts from a trusted header that was not named, or it rests on genesis without passing "
-            "through the one that was.",
-            "Give `--trusted-header` the hash of the header that the receipt starts from, if you know from elsewhere "
-            "that it is right. The message names that header, which alone is no reason to trust it. Or ask a node "
-            "for a receipt that starts from the header that you do trust.",
+            "The receipt starts from a trusted header that you did not specify, or starts from genesis "
+            "without passing through the header that you specified.",
+            "If an independent source confirms the receipt's starting header, pass its hash to "
+            "`--trusted-header`. Do not trust the header only because the message names it. Otherwise, "
+            "request a receipt that starts from a header that you trust.",
         ),
         "receipt.wrong_chain": _entry(
             "The receipt belongs to another network than the genesis file.",
@@ -454,22 +468,22 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Verify it with a newer version of this program.",
         ),
         "snapshot.invalid": _entry(
-            "A piece of a snapshot does not hash to what the certified header commits to. An honest node does not "
-            "send this.",
-            "Nothing to do: it was dropped, it counts against its sender, and another node is asked. Report a peer "
-            "that the log names again and again to its institution.",
+            "A snapshot chunk does not match the hash in the certified header. An honest node does not send "
+            "this.",
+            "No action is needed. The node drops the chunk, penalises the sender and tries another peer. If "
+            "the log names the same peer repeatedly, report it to its institution.",
         ),
         "snapshot.unknown": _entry(
-            "The node has no such snapshot, or no longer: snapshots are kept for a while only.",
-            "Nothing to do: a node that synchronises asks others, then takes a newer one by itself. What the two "
-            "share is not fetched again.",
+            "The node does not have this snapshot. Snapshots are kept for a limited time.",
+            "No action is needed. A synchronising node tries other peers, then switches to a newer snapshot "
+            "automatically and reuses the data that the two share.",
         ),
         "snapshot.untrusted": _entry(
-            "The chain that the peers show does not contain the header in `[sync] trusted_header`: it is newer than "
-            "their snapshot, or theirs is another chain.",
-            "Compare the hash with what other institutions see at that height. If it is right and newer than the "
-            "snapshot, wait: the node asks again. If they differ, stop: a quorum of an earlier validator set may "
-            "have been stolen.",
+            "The peers' chain does not contain the header in `[sync] trusted_header`. Either the header is "
+            "newer than their snapshot, or they are on another chain.",
+            "Compare the hash with what other institutions see at that height. If it is correct and newer "
+            "than the snapshot, wait for the node to retry. If it differs, stop: the keys of a quorum of an "
+            "earlier validator set may have been stolen.",
         ),
         "snapshot.wrong_chain": _entry(
             "The snapshot belongs to another genesis.",
@@ -477,7 +491,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "snapshot.wrong_version": _entry(
             "This program does not know the snapshot's version.",
-            "Update the older of the two nodes. The peer is not held to be at fault, and another one is asked.",
+            "Update the older of the two nodes. The node does not penalise the peer, and tries another.",
         ),
     },
     "A node's disk": {
@@ -486,7 +500,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Use another copy. Nothing was written.",
         ),
         "backup.malformed": _entry(
-            "The file is not a backup, is cut off, goes on after its end, or has rows out of order.",
+            "The file is not a backup, is truncated, has trailing data, or has rows out of order.",
             "Check that it is the file you mean, and copy it again whole. Nothing was written.",
         ),
         "backup.newer_version": _entry(
@@ -498,36 +512,36 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Use a backup of this network's node, or the folder of the other network's node.",
         ),
         "backup.wrong_node": _entry(
-            "The backup is of a node with another key, and its envelopes and shares are that node's institution's.",
+            "The backup belongs to a node with a different key. Its envelopes and key shares belong to that "
+            "node's institution.",
             "Restore it in the folder that has that node's key. A new node joins the network and synchronises.",
         ),
         "promise.corrupt": _entry(
-            "A record in the file that keeps this validator's votes is damaged, so nobody knows what it promised. (A "
-            "last record that is cut off is normal after a crash: its vote was never sent.)",
-            "Keep a copy of the file, check the disk, and run `consilium node resync DIR`: it sets the promise aside, "
-            "and the chain too if that is damaged, and the node votes no earlier than is safe. Never let it vote on "
-            "top of the damaged file.",
+            "A record in this validator's vote log is damaged, so its earlier votes are unknown. (A "
+            "truncated last record is normal after a crash, because that vote was never sent.)",
+            "Keep a copy of the file, check the disk, and run `consilium node resync DIR`. It sets aside "
+            "the vote log, and the chain if that is damaged too, and the node abstains until voting is "
+            "safe. Never let the node vote with the damaged file.",
         ),
         "promise.missing": _entry(
-            "A validator that has a store must have the file that keeps its votes beside it, and there is none. Most "
-            "often a disk is not mounted.",
-            "Mount the disk that belongs at the folder in the message, and start the node again. Only if the file is "
-            "lost for good, run `consilium node resync DIR`: the chain stays if it is sound, and the node votes no "
-            "earlier than is safe.",
+            "The validator has a chain store but no vote log. Usually a disk is not mounted.",
+            "Mount the disk for the folder in the message, and start the node again. Run `consilium node "
+            "resync DIR` only if the file is permanently lost. It keeps the chain if it is intact, and the "
+            "node abstains until voting is safe.",
         ),
         "promise.oversized": _entry(
             "A vote or proposal is longer than VOTES_BYTES_MAX or PROPOSAL_BYTES_MAX allow.",
-            "Report it as a bug: whatever the network's limits allow fits.",
+            "Report this as a bug: everything within the network's limits should fit.",
         ),
         "promise.wrong_key": _entry(
-            "The folder keeps the votes of another validator than the one whose key the node has: `node.key` or the "
-            "data folder belongs to another node.",
-            "Put back the `node.key` that this node was made with, or correct `[node] data_dir`, and start again. "
-            "Nothing is damaged: leave the folder as it is.",
+            "The vote log belongs to a different validator key. Either `node.key` or the data folder comes "
+            "from another node.",
+            "Restore this node's original `node.key`, or correct `[node] data_dir`, and start again. "
+            "Nothing is damaged, so leave the folder as it is.",
         ),
         "store.corrupt": _entry(
-            "A checksum of the store does not match, or one of its files is missing or cut off. The message names the "
-            "folder.",
+            "A checksum of the store does not match, or one of its files is missing or truncated. The "
+            "message names the folder.",
             "Stop the node and check the disk. If the message names the chain, run `consilium node resync DIR` and "
             "start the node, which fetches the chain from its peers. If it names the shares or the vault, replace only "
             'that store, as "Damaged store" in docs/guides/operators/runbook.md describes. Keep the rest of the '
@@ -537,120 +551,120 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "contradict itself.",
         ),
         "store.exists": _entry(
-            "A store was to be created in a folder that is not empty, which could destroy another one.",
+            "Cannot create a store in a non-empty folder, because that could destroy an existing store.",
             "Choose an empty folder, or start the node on the store that is there.",
         ),
         "store.full": _entry(
-            "The disk has no room left for what the node must write; or its user's quota, the disk's inodes, or the "
-            "size that its files may have (`ulimit -f`) are used up. The data on it is sound.",
-            "Make room, or raise the limit: `df -h` and `df -i` on the folder in the message say what is used up. "
-            "Then start the node, or the command that failed, again: a node goes on where it was. Nothing that was "
-            "stored is lost.",
+            "The disk is full, or the user's quota, the disk's inodes or the file size limit (`ulimit -f`) "
+            "is exhausted. The stored data is intact.",
+            "Free some space or raise the limit; `df -h` and `df -i` on the folder in the message show what "
+            "is exhausted. Then restart the node or rerun the command. The node resumes where it stopped, "
+            "and no stored data is lost.",
         ),
         "store.io_error": _entry(
-            "The system could not read from the disk or write to it: the disk, its cable or the way to a disk on the "
-            "network fails. What lies on it may well be sound.",
-            "Look into the system's log (`dmesg`), put disk or connection right, and start the node again: it goes on "
-            "where it was. If you replace the disk, move the stopped node's whole data folder to the new one. Run "
-            "`consilium node restore DIR FILE` only if that folder cannot be read, because newer records may be lost.",
+            "The system could not read from or write to the disk. The disk, its cable or its network "
+            "connection is failing. The stored data may be intact.",
+            "Check the system log (`dmesg`), repair the disk or connection, and start the node again; it "
+            "resumes where it stopped. If you replace the disk, move the stopped node's whole data folder "
+            "to the new one. Run `consilium node restore DIR FILE` only if that folder cannot be read, "
+            "because newer records may be lost.",
         ),
         "store.locked": _entry(
             "Another process has the store open, usually the node itself.",
-            "Find the process with `consilium node status` or the system's tools, and stop it. The lock goes with "
-            "its process: never delete the file `LOCK`.",
+            "Find the process with `consilium node status` or the system's tools, and stop it. The lock is "
+            "released when the process exits; never delete the file `LOCK`.",
         ),
         "store.missing": _entry(
-            "The folder that the configuration names holds no store. Most often its disk is not mounted, or the "
-            "folder is mistyped. Starting a node never makes a store: a validator must not forget its votes by "
-            "mistake.",
-            "Mount the disk, or correct `[node] data_dir`, and start the node again. If the disk is lost for good, "
-            "`consilium node restore DIR FILE` brings its data back from a backup; `consilium node join --help` says "
-            'what to do if there is none. If only one store is missing, keep the others and follow "Damaged store" '
-            "in docs/guides/operators/runbook.md.",
+            "The configured folder contains no store. Usually its disk is not mounted, or the path is "
+            "mistyped. Starting a node never creates a store, because a validator must not lose its votes "
+            "by accident.",
+            "Mount the disk, or correct `[node] data_dir`, and start the node again. If the disk is "
+            "permanently lost, `consilium node restore DIR FILE` restores its data from a backup; "
+            "`consilium node join --help` says what to do if there is none. If only one store is missing, "
+            'keep the others and follow "Damaged store" in docs/guides/operators/runbook.md.',
         ),
         "store.newer_format": _entry(
             "The store was written by a newer program.",
-            "Install the version that wrote it, or a later one. There is no way down but to restore a backup from "
-            "before the update.",
+            "Install the version that wrote it, or a later one. The only way to downgrade is to restore a "
+            "backup from before the update.",
         ),
         "store.no_memory": _entry(
-            "The system gave the node no memory, or no more mapped files, to read its store with. The data is sound.",
-            "Give the machine or the container more memory, or raise `vm.max_map_count`, and start the node again: it "
-            "goes on where it was.",
+            "The node ran out of memory or memory mappings while reading its store. The data is intact.",
+            "Give the machine or container more memory, or raise `vm.max_map_count`, and start the node "
+            "again. It resumes where it stopped.",
         ),
         "store.no_rights": _entry(
-            "The user that the program runs as may not read or write the node's data: its files belong to somebody "
-            "else, or forbid it. The data is sound.",
-            "Run the program as the user that the data belongs to, or give that user the node's folder with all that "
-            "is in it (`chown -R USER DIR`), and start again: it goes on where it was. A command that was run as root "
-            "may have left files that are root's.",
+            "The program's user does not have permission to read or write the node's data. The data is "
+            "intact.",
+            "Run the program as the owner of the data, or change the owner of the node's folder (`chown -R "
+            "USER DIR`), and start again. The node resumes where it stopped. A command that was run as root "
+            "may have left files owned by root.",
         ),
         "store.older_format": _entry(
             "The store was written by an older program, or its migration was interrupted.",
-            "Stop the node and run `consilium node migrate DIR`: it rewrites chain, vault and shares in place, and "
-            "goes on where it was interrupted. If it says that nothing leads from that format, start the version that "
-            "wrote the store; nothing is lost.",
+            "Stop the node and run `consilium node migrate DIR`. It rewrites the chain, vault and shares in "
+            "place, and resumes an interrupted migration. If it reports no migration path from that format, "
+            "start the version that wrote the store; nothing is lost.",
         ),
         "store.read_only": _entry(
-            "The disk with the node's data can only be read: it was mounted so, or the system made it so after an "
-            "error. The data is sound.",
-            "Look into the system's log (`dmesg`) for an error of the disk, and put that right. Then mount it for "
-            "writing (`mount -o remount,rw`), and start the node again: it goes on where it was.",
+            "The disk with the node's data is read-only. It was mounted that way, or the system remounted "
+            "it after an error. The data is intact.",
+            "Check the system log (`dmesg`) for disk errors and fix them. Then remount the disk for writing "
+            "(`mount -o remount,rw`) and start the node again. It resumes where it stopped.",
         ),
         "store.sound": _entry(
-            "The chain was to be begun anew, and all of it is sound: to set it aside would help nobody, and weaken "
-            "the network while this node catches up.",
-            "Start the node. If it does not go on, put right what it names then. `consilium node resync DIR "
-            "--even-if-sound` sets the chain aside nevertheless; never do that on more than one node at a time.",
+            "The chain store is intact, so a resync would fix nothing and would weaken the network while "
+            "this node catches up.",
+            "Start the node, and fix any error that it reports. `consilium node resync DIR --even-if-sound` "
+            "forces a resync; never do that on more than one node at a time.",
         ),
         "store.too_many_files": _entry(
-            "The process, or the whole system, has as many files open as it may have. The data is sound.",
-            "Raise the limit (`ulimit -n`, `LimitNOFILE=` in a systemd unit, `--ulimit nofile=` for a container) to "
-            "4096 or more, and start the node again: it goes on where it was.",
+            "The process or the system has reached its limit of open files. The data is intact.",
+            "Raise the limit (`ulimit -n`, `LimitNOFILE=` in a systemd unit, `--ulimit nofile=` for a "
+            "container) to 4096 or more, and start the node again. It resumes where it stopped.",
         ),
         "store.wrong_chain": _entry(
-            "The node's data belongs to another network than its genesis file: `genesis.json` was exchanged or "
-            "edited, or the configuration names another node's folder. The data is sound.",
-            "Put the network's own `genesis.json` back into the node's folder, from a backup or from another "
-            "institution, or correct `[node] data_dir`, and start again. `consilium network show FILE` says which "
-            "chain a genesis file founds.",
+            "The node's data and its genesis file belong to different networks. Either `genesis.json` was "
+            "replaced or edited, or the configuration points to another node's folder. The data is intact.",
+            "Restore the network's `genesis.json` from a backup or another institution, or correct `[node] "
+            "data_dir`, and start again. `consilium network show FILE` shows the chain id of a genesis file.",
         ),
         "vault.behind": _entry(
-            "The node has not followed the chain to its tip, and so cannot know whether this was erased.",
-            "Wait until it reaches a quorum of the other validators and has caught up, then ask again.",
+            "The node has not caught up with the chain, so it cannot tell whether this record was erased.",
+            "Wait until it reaches a quorum of the other validators and has caught up, then retry.",
         ),
         "vault.damaged": _entry(
-            "The envelope's bytes do not have its digest: they were changed on their way here, or on this disk.",
-            "If they were on their way, send them again. If they were stored here, check the disk: a running node "
-            "fetches a whole copy from other custodians by itself, and `consilium node check DIR` tells of a stopped "
-            "one whether all envelopes are sound. If no other custodian has it, a backup does, or its author puts it "
-            "again.",
+            "The envelope does not match its digest. It was corrupted in transit or on this disk.",
+            "If it was in transit, send it again. If it was stored here, check the disk. A running node "
+            "automatically fetches an intact copy from other custodians, and `consilium node check DIR` "
+            "verifies the envelopes of a stopped node. If no other custodian has it, restore it from a "
+            "backup or ask its author to upload it again.",
         ),
         "vault.deleted": _entry(
-            "An erasure deleted this envelope, and its tombstone refuses copies from backups, peers and custodians "
-            "that return.",
-            "Nothing to do here: erasure is final. Erase the copy where it came from.",
+            "This envelope was erased. Its tombstone blocks copies from backups, peers and returning "
+            "custodians.",
+            "Erasure is final. Also erase the source of this copy.",
         ),
         "vault.no_client": _entry(
             "`[s3]` names a bucket, and the client for object stores, an optional extra, is not installed.",
             "Run `pip install 'consilium[s3]'`, or leave `[s3] bucket` empty to keep envelopes on the node's disk.",
         ),
         "vault.no_room": _entry(
-            "The disk of the node's vault has too little room for the envelope.",
-            "Free some room, or put the vault into an object store (`[s3]`), and send the file again.",
+            "The vault's disk has too little free space for the envelope.",
+            "Free some space, or move the vault to an object store (`[s3]`), and send the file again.",
         ),
         "vault.oversized": _entry(
-            "The envelope is longer than one message carries (ENVELOPE_BYTES_MAX), or than any may be "
+            "The envelope exceeds the limit for one message (ENVELOPE_BYTES_MAX) or the overall limit "
             "(STREAM_BYTES_MAX).",
-            "Read and send it as a file, in pieces: `consilium records read`, `consilium records send`, or `files` of "
-            "the SDK. Split what is longer than FILE_BYTES_MAX, 60 GiB.",
+            "Stream it as a file with `consilium records read`, `consilium records send`, or `files` in the "
+            "SDK. Split files that are larger than FILE_BYTES_MAX (60 GiB).",
         ),
         "vault.unavailable": _entry(
-            "What keeps this node's envelopes does not work: the object store cannot be reached, refuses the "
-            "credentials or answered with an error; or the disk below `data/vault` is full or fails. The node goes on "
-            "deciding; only what needs an envelope has to wait.",
-            "Check `[s3]` (endpoint, bucket, credentials) and the health of the store, then repeat the request. If the "
-            "message names a disk, make room on it or repair it, and start the node again.",
+            "This node's envelope storage is unavailable. The object store is unreachable, rejects the "
+            "credentials or returned an error, or the disk that holds `data/vault` is full or failing. "
+            "Consensus continues; only requests that need an envelope are affected.",
+            "Check `[s3]` (endpoint, bucket, credentials) and the health of the store, then retry. If the "
+            "message names a disk, free space on it or repair it, and start the node again.",
         ),
         "vault.unknown": _entry(
             "The vault holds no envelope under this digest.",
@@ -659,23 +673,24 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
     },
     "Institutions and validators": {
         "documents.bad_size": _entry(
-            "The file is empty, or longer than a published document may be.",
-            "Publish a shorter file: a PDF with smaller pictures, say, or several documents.",
+            "The file is empty, or exceeds the size limit for published documents.",
+            "Publish a smaller file, for example a PDF with smaller images, or split it into several "
+            "documents.",
         ),
         "documents.kept": _entry(
-            "An application of the network relies on the document for good, and so nobody withdraws it.",
-            "Publish what is right as a new version, and say there what was wrong.",
+            "The document cannot be withdrawn, because an application permanently depends on it.",
+            "Publish a corrected version that explains the error.",
         ),
         "documents.not_adopted": _entry(
             "The network's institutions have adopted no document under this name.",
-            "Look with `consilium documents adopted`. A quorum of them must want the same one.",
+            "Check `consilium documents adopted`. A quorum of institutions must support the same document.",
         ),
         "documents.not_newer": _entry(
             "The institution has published this version under the name already, or a later one.",
             "Publish it with a higher version. `consilium documents list` shows the newest.",
         ),
         "documents.other_bytes": _entry(
-            "The bytes are not those that the document's digest stands for, or some are missing.",
+            "The content does not match the document's digest, or is incomplete.",
             "Publish the file again. If you were fetching it, ask another node.",
         ),
         "documents.published_already": _entry(
@@ -683,8 +698,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Publish what differs as a new version.",
         ),
         "documents.too_many": _entry(
-            "An institution has published, or wants to be adopted, as much as it may, or as many publish as may.",
-            "The message says which limit it is. Withdraw documents to make room for others.",
+            "An institution has reached its limit of published or supported documents, or the network has "
+            "reached its limit of publishers.",
+            "The message names the limit. Withdraw documents that are no longer needed.",
         ),
         "documents.unknown": _entry(
             "There is no such document, or it is another institution's.",
@@ -699,41 +715,43 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Nothing to do. `--add-validator` makes its node a validator, `--change-roles` gives it other roles.",
         ),
         "governance.already_validator": _entry(
-            "The key is already that of a validator or a candidate, or was one's before.",
+            "The key is or was the key of a validator or candidate.",
             "Propose another key. `consilium network show` lists the network's validators.",
         ),
         "governance.bad_key": _entry(
-            "The key is not a point of the group of Ed25519 that an honest key pair can have.",
+            "The key is not a valid Ed25519 public key.",
             "Make a new node key with `consilium node init`, and propose that one.",
         ),
         "governance.bad_signature": _entry(
             "The signature of a candidate, or of a key that replaces another, does not verify.",
-            "Let the node itself sign: a candidate does so once it has caught up, and `consilium node new-key` lets "
-            "both keys sign.",
+            "Let the node sign. A candidate signs once it has caught up, and `consilium node new-key` signs "
+            "with both keys.",
         ),
         "governance.changing": _entry(
-            "Another change of the validators is under way, or a validator's key was replaced just before.",
-            "Run it again in a minute, or in ten if the last key was your own: keys are replaced one at a time.",
+            "Another validator set change is in progress, or a validator's key was replaced recently.",
+            "Retry in a minute, or in ten minutes if the last replaced key was yours. Keys are replaced one "
+            "at a time.",
         ),
         "governance.evidence_expired": _entry(
-            "The evidence is about a height too long ago, or one that is not reached yet.",
-            "Nothing to do: evidence counts for a limited number of heights.",
+            "The evidence refers to a height that is too old or not yet reached.",
+            "No action is needed. Evidence is accepted only for a limited number of heights.",
         ),
         "governance.evidence_known": _entry(
-            "The fault is already on the chain, or this validator has so many that another says nothing new.",
+            "The fault is already recorded on the chain, or the validator has reached the limit of recorded "
+            "faults.",
             "Nothing to do. The institutions can vote to remove the validator.",
         ),
         "governance.full": _entry(
-            "The network has as many validators and candidates as it may.",
+            "The network has reached its limit of validators and candidates.",
             "Remove one, or wait until a candidate joins or lapses.",
         ),
         "governance.key_at_fault": _entry(
-            "Evidence on the chain shows that this key contradicted itself.",
+            "Evidence on the chain shows that this key signed conflicting votes.",
             "Give the validator a new key, and propose that one.",
         ),
         "governance.keys_stay": _entry(
-            "The rules that the network runs do not let an institution replace its validator's key.",
-            "Switch them first: `consilium governance switch shared --from 7d`.",
+            "The network's current protocol version does not support replacing a validator's key.",
+            "Upgrade the protocol first: `consilium governance switch shared --from 7d`.",
         ),
         "governance.last_validator": _entry(
             "The network would be left without a validator.",
@@ -744,16 +762,17 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask an institution that runs one to propose, or to vote.",
         ),
         "governance.not_candidate": _entry(
-            "The key is not waiting to become a validator of the sender's institution, or its time has run out.",
+            "The key is not a validator candidate of the sender's institution, or its candidacy has expired.",
             "Have its addition proposed and approved first.",
         ),
         "governance.not_proposer": _entry(
             "Another institution made the proposal.",
-            "Only that one withdraws it. To be against it, vote: `consilium governance vote PROPOSAL --reject`.",
+            "Only the proposer can withdraw it. To oppose it, run `consilium governance vote PROPOSAL "
+            "--reject`.",
         ),
         "governance.not_recent": _entry(
             "The block that the candidate signed is too old, or not decided yet.",
-            "Let the candidate catch up, and sign a block of now.",
+            "Let the candidate catch up and sign a recent block.",
         ),
         "governance.not_validator": _entry(
             "The key is not a validator's.",
@@ -764,9 +783,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Start the candidate with this network's genesis file, and let it catch up.",
         ),
         "governance.outdated": _entry(
-            "The proposal states all settings, or all quotas, and some were changed since it was made: accepting it "
-            "would take that back.",
-            "Propose the change again: `consilium governance propose` starts from what holds by now.",
+            "The proposal replaces all settings or all quotas, and some have changed since it was made. "
+            "Accepting it would revert those changes.",
+            "Propose the change again. `consilium governance propose` starts from the current values.",
         ),
         "governance.proposal_closed": _entry(
             "The proposal was accepted, rejected or withdrawn, or has lapsed.",
@@ -774,128 +793,133 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "governance.proposal_taken": _entry(
             "A proposal with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "governance.proposal_unknown": _entry(
             "No proposal has this id.",
-            "Compare the id with the event that told of the proposal.",
+            "Compare the id with the one in the proposal's event.",
         ),
         "governance.returned_already": _entry(
-            "The validator said so a moment ago.",
-            "Nothing to do: it votes again by itself after a few heights.",
+            "The validator has already announced its return recently.",
+            "No action is needed. It resumes voting automatically after a few heights.",
         ),
         "governance.too_many_proposals": _entry(
-            "The institution has as many open proposals as it may.",
+            "The institution has reached its limit of open proposals.",
             "Withdraw one with `consilium governance withdraw`, or wait until one is decided or lapses.",
         ),
         "governance.would_lock": _entry(
-            "Institutions in good standing would no longer have a quorum of the validators, and nothing could be "
-            "decided.",
+            "Institutions that are not suspended would no longer control a quorum of validators, so no "
+            "proposal could pass.",
             "Reinstate an institution, or add a validator of another one first.",
         ),
         "rules.approved_already": _entry(
-            "This institution already approves the switch.",
-            "Wait for the others: `consilium governance rules` shows who is missing.",
+            "This institution has already approved activating this version.",
+            "Wait for the other institutions. `consilium governance rules` shows which have not approved.",
         ),
         "rules.bad_time": _entry(
-            "The time of the switch has passed, or is more than a year ahead.",
+            "The activation time has passed, or is more than a year ahead.",
             "Choose a time that leaves every institution days to upgrade.",
         ),
         "rules.equipped_already": _entry(
-            "This validator has already said that it has the version.",
+            "This validator has already reported that it supports the version.",
             "Nothing to do.",
         ),
         "rules.in_force_already": _entry(
             "The network already runs this version.",
-            "Nothing to do. If `consilium governance rules` shows that it is to end, propose it for a time after that.",
+            "No action is needed. If `consilium governance rules` shows that the version is scheduled to "
+            "end, propose it for a later time.",
         ),
         "rules.missing": _entry(
-            "The network runs rules that this program does not have.",
-            "Install the version of Consilium that the other nodes run, and start the node again. Its data is sound.",
+            "The network runs a contract version that this program does not support.",
+            "Install the version of Consilium that the other nodes run, and start the node again. Its data "
+            "is intact.",
         ),
         "rules.no_way_back": _entry(
-            "Without these rules the network could not switch any others.",
-            "Switch off the application that is not wanted.",
+            "These contracts cannot be deactivated, because the network needs them for any further upgrade.",
+            "Deactivate only the application that you do not want.",
         ),
         "rules.not_proposed": _entry(
-            "Nobody proposes this version, or its time has passed.",
+            "This version has not been proposed, or its activation time has passed.",
             "Propose it with `consilium governance switch`.",
         ),
         "rules.other_settings": _entry(
-            "The vote would bring back settings that the network has changed since it was proposed.",
+            "The vote would restore settings that the network has changed since the proposal.",
             "Reject it, and propose it again.",
         ),
         "rules.other_time": _entry(
-            "The switch is already proposed, for another time.",
-            "Approve it for the time that the message names. Who proposed it can change that until another approves.",
+            "This version is already proposed with a different activation time.",
+            "Approve it for the time in the message. The proposer can change the time until another "
+            "institution approves.",
         ),
         "rules.too_many": _entry(
-            "As many switches are waiting for their time as there may be, or as one institution may propose alone.",
-            "Wait until one has come into force, has lapsed, or was approved by another institution.",
+            "The network or this institution has reached its limit of pending version activations.",
+            "Wait until one is activated, expires, or is approved by another institution.",
         ),
         "settings.already_founded": _entry(
             "The genesis document states the network's settings twice.",
             "Keep one `settings.found` operation in the genesis document.",
         ),
         "settings.bad_policy": _entry(
-            "The network's policy names a purpose that always takes consent.",
+            "The network's policy lists a purpose that always requires consent.",
             "Take research and marketing, and whatever contains them, out of `policy_purposes`.",
         ),
     },
     "Identities, keys and credentials": {
         "attestation.bad_signature": _entry(
-            "The second signature does not verify for this operation by this sender.",
+            "The co-signature is not valid for this operation and sender.",
             "Have the other person sign again, over exactly the body that is submitted.",
         ),
         "attestation.missing": _entry(
-            "The operation takes a second signature, and has none.",
+            "The operation requires a co-signature, but has none.",
             "Ask a witness, a second person or another institution to sign: docs/reference/contracts.md says who "
             "may for each "
             "operation.",
         ),
         "attestation.not_independent": _entry(
-            "Whoever signed second is already involved, or is not of the kind that may sign.",
-            "Ask somebody of another institution; to break the glass, another practitioner.",
+            "The co-signer is already involved in the operation, or is not eligible to co-sign.",
+            "Ask a person from another institution to co-sign. For break-glass access, ask another "
+            "practitioner.",
         ),
         "attestation.wrong_draft": _entry(
-            "The file is not a draft of an act that takes a second signature, or is another sender's or network's.",
+            "The file is not a draft operation awaiting a co-signature, or it belongs to another sender or "
+            "network.",
             "Use the file as the command wrote it, with the sender's own wallet.",
         ),
         "carried.bad_signature": _entry(
-            "The act is not signed with the key of what it is about, for this operation on this network.",
-            "Have whoever holds that key sign again, over exactly the body that is submitted.",
+            "The relayed operation is not signed with its state object's key for this operation and network.",
+            "Ask the key's holder to sign again, over exactly the body that is submitted.",
         ),
         "carried.other_carrier": _entry(
-            "The act names another member to hand it in.",
-            "Let that member hand it in, or have the act signed for you.",
+            "The relayed operation names a different member as its relayer.",
+            "Let that member submit it, or ask the signer to name you as the relayer.",
         ),
         "carried.over": _entry(
-            "The act was signed to hold until a time that is past.",
-            "Have it signed again, with a later end.",
+            "The relayed operation has expired.",
+            "Have it signed again with a later expiry time.",
         ),
         "carried.used_already": _entry(
-            "The act serves once, and was handed in before.",
-            "Look at what came of it. To do the same again takes another signature.",
+            "The relayed operation is single-use and has already been submitted.",
+            "Check the result of the first submission. Repeating the operation requires a new signature.",
         ),
         "carried.wrong_file": _entry(
-            "The file is no act for this operation that somebody signed with a thing's own key.",
-            "Have it written or scanned again, and hand it in for what it was signed for.",
+            "The file does not contain a signed relayed operation of the expected type.",
+            "Export or scan it again, and submit it for the operation that it was signed for.",
         ),
         "credential.bad_holder": _entry(
-            "The key that a credential is to be bound to is not a lasting key of its subject, or did not sign for it.",
-            "Have the subject sign with the key in their own hands, and name that key.",
+            "The credential's holder key is not a long-term key of its subject, or did not sign the request.",
+            "Ask the subject to sign with their personal key, and specify that key.",
         ),
         "credential.bad_subject": _entry(
             "Credentials are issued to institutions and practitioners only.",
             "Check the subject's id.",
         ),
         "credential.expired": _entry(
-            "The credential has expired, or would be issued with an end that is past.",
-            "Ask its issuer for a new one, with an end that is still to come.",
+            "The credential has expired, or its requested expiry time is in the past.",
+            "Ask its issuer for a new credential that expires in the future.",
         ),
         "credential.id_taken": _entry(
             "A credential with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "credential.issuer_not_accredited": _entry(
             "The issuer is suspended, or may no longer issue credentials.",
@@ -907,8 +931,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "credential.key_not_bound": _entry(
             "The licence is not bound to the key that signed.",
-            "Sign with the person's own key, which the licence names. A session key will not do: it is the "
-            "employer's word.",
+            "Sign with the personal key that the licence names. A session key is not accepted, because the "
+            "employer issues it.",
         ),
         "credential.not_the_issuer": _entry(
             "Only the issuer of a credential revokes it.",
@@ -916,7 +940,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "credential.own_employee": _entry(
             "The issuer is the subject's own institution.",
-            "Ask another accredited institution: an employer's word protects nobody.",
+            "Ask another accredited institution. The issuer must be independent of the employer.",
         ),
         "credential.revoked": _entry(
             "The issuer has revoked the credential.",
@@ -932,14 +956,14 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "did.other_network": _entry(
             "The identifier belongs to another network.",
-            "Ask a node of the network whose chain id stands in the identifier.",
+            "Use a node of the network whose chain id appears in the identifier.",
         ),
         "identity.bad_point": _entry(
-            "The author point is not a point of the group.",
+            "The institution's author point (its public encryption value) is not a valid group element.",
             "Use the public point of the institution's wallet.",
         ),
         "identity.bad_proof": _entry(
-            "The new key did not sign the proof that its holder wants it registered here.",
+            "The proof of possession for the new key is not valid.",
             "Sign the digest that the operation asks for with the new key, for this chain and this sponsor.",
         ),
         "identity.bad_roles": _entry(
@@ -947,19 +971,20 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "List each role once, in alphabetical order.",
         ),
         "identity.key_not_authorised": _entry(
-            "The key may not speak for the sender: it is unknown, revoked, or another identity's.",
+            "The key is not authorised to sign for the sender: it is unknown, revoked, or belongs to "
+            "another identity.",
             "Sign with a current key of the sender, or register the key first.",
         ),
         "identity.key_taken": _entry(
             "The key is or was the key of an identity.",
-            "Make a new key: a key belongs to one identity for ever.",
+            "Generate a new key. A key belongs permanently to one identity.",
         ),
         "identity.last_key": _entry(
-            "An identity's only key cannot be revoked: nobody could speak for it again.",
+            "An identity's only key cannot be revoked, because the identity could never sign again.",
             "Add another key first, then revoke this one.",
         ),
         "identity.not_an_institution": _entry(
-            "This takes an institution, and the identity is none.",
+            "The operation requires an institution, but the identity is not one.",
             "Have an institution sign, or name one.",
         ),
         "identity.not_own_key": _entry(
@@ -971,16 +996,16 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask that institution.",
         ),
         "identity.role_missing": _entry(
-            "The identity is not an institution, or does not have the role that this takes.",
+            "The identity is not an institution, or does not have the required role.",
             "Use an institution that the network gave the role.",
         ),
         "identity.session_key": _entry(
-            "A session's or guest's key changes no keys, represents no patient and passes no consent on.",
+            "A session key or guest key cannot change keys, represent a patient or delegate consent.",
             "Sign with one of the identity's own keys.",
         ),
         "identity.session_over": _entry(
-            "The session of this key has ended, or what a patient shared by a link has.",
-            "Log in at the institution again; ask the patient for another link.",
+            "The key's session has ended, or the patient's share link has ended.",
+            "Log in at the institution again, or ask the patient for a new link.",
         ),
         "identity.status_unchanged": _entry(
             "The identity already has this status.",
@@ -991,7 +1016,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the institution that enrolled it.",
         ),
         "identity.too_many_keys": _entry(
-            "The identity has as many keys as it may.",
+            "The identity has reached its key limit.",
             "Revoke one that is no longer used.",
         ),
         "identity.unknown": _entry(
@@ -999,35 +1024,37 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the id, or have the identity enrolled first.",
         ),
         "session.bad_period": _entry(
-            "The session would already be over, or would last longer than twelve hours.",
+            "The session's end time is in the past or more than twelve hours ahead.",
             "Choose an end within twelve hours.",
         ),
         "session.too_many": _entry(
-            "The practitioner has as many sessions as may run at a time.",
-            "End one.",
+            "The practitioner has reached the limit of concurrent sessions.",
+            "End one of the sessions.",
         ),
         "session.unknown": _entry(
-            "The key is not of a running session of this practitioner.",
+            "The key does not belong to an active session of this practitioner.",
             "Nothing to do: it has ended.",
         ),
         "staff.bad_answer": _entry(
-            "What an institution calls its staff is not signed by it.",
-            "Tell the institution: whoever answers for it is somebody else. People stand as ids meanwhile.",
+            "The staff directory response is not signed by the institution.",
+            "Tell the institution that another party is responding in its name. Until this is fixed, staff "
+            "are shown by id.",
         ),
         "staff.bad_question": _entry(
-            "The question who somebody is, is not signed by whoever asks, or their clock and the node's are more than "
-            "five minutes apart.",
-            "Sign with the wallet of the person who asks, and set the clocks.",
+            "The staff lookup is not signed by the requester, or the requester's clock differs from the "
+            "node's by more than five minutes.",
+            "Sign with the requester's wallet, and check both clocks.",
         ),
         "staff.none": _entry(
-            "The node has no institution's wallet, so it speaks for nobody's staff.",
+            "The node has no institution wallet, so it has no staff directory.",
             "Ask the node of the institution that employs them.",
         ),
     },
     "Wallets and sealing": {
         "sealing.bad_partial": _entry(
-            "Custodians answered with partials that are not theirs, and too few sound ones are left.",
-            "Ask further custodians, and report those that the message names: their own answers prove them false.",
+            "Some custodians returned invalid partial decryptions, and too few valid ones remain.",
+            "Try more custodians, and report those that the message names. Their own responses prove the "
+            "fault.",
         ),
         "sealing.bad_point": _entry(
             "A public value is not a point of the prime-order group of Ed25519.",
@@ -1038,39 +1065,40 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check record, compartment, epoch and author. If they are right, the wrap was copied: report its author.",
         ),
         "sealing.bad_recipient": _entry(
-            "The recipient's X25519 key shares no secret with anybody.",
+            "The recipient's X25519 key is invalid: key agreement with it yields no shared secret.",
             "Ask the recipient for their encryption key again.",
         ),
         "sealing.bad_share": _entry(
-            "The share is not the one that the compartment's public commitments promise to this custodian.",
-            "Ask whoever made the compartment for the share again. Until then this custodian cannot help to open it.",
+            "The key share does not match the compartment's public commitments for this custodian.",
+            "Ask the compartment's creator to resend the share. Until then, this custodian cannot help to "
+            "decrypt it.",
         ),
         "sealing.bad_signature": _entry(
-            "The author's signature is not over this header in this context.",
+            "The author's signature is not valid for this header and context.",
             "Fetch the envelope from another custodian. If it is the same there, report the record's author.",
         ),
         "sealing.damaged": _entry(
-            "The envelope is cut off or was changed, or the key is that of another one.",
+            "The envelope is truncated or was modified, or the key belongs to another envelope.",
             "Fetch the envelope from another custodian, and check that it is the one that the chain anchors.",
         ),
         "sealing.too_few_partials": _entry(
-            "Fewer custodians have answered than it takes to open the record.",
+            "Too few custodians have responded to decrypt the record.",
             "Wait for further custodians, or ask those that have not answered.",
         ),
         "sealing.too_large": _entry(
             "The payload or envelope is larger than its limit.",
-            "Seal it as a stream, or split the document.",
+            "Encrypt it as a stream, or split the document.",
         ),
         "sealing.wrong_anchor": _entry(
             "The envelope is not the one that the chain anchors for this record.",
-            "Fetch the envelope from another custodian, and report whoever sent this one.",
+            "Fetch the envelope from another custodian, and report the sender of this one.",
         ),
         "sealing.wrong_compartment": _entry(
             "The key or share belongs to another compartment, epoch or network than the record.",
             "Look up the record's compartment and epoch on the chain, and use their key.",
         ),
         "sealing.wrong_key": _entry(
-            "What was sealed is not for this key, or was damaged on its way.",
+            "The data was encrypted for a different key, or was damaged in transit.",
             "Use the wallet whose encryption key the sender was given, or ask for it again.",
         ),
         "sealing.wrong_request": _entry(
@@ -1079,15 +1107,15 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "sealing.wrong_version": _entry(
             "This program does not know the format's version.",
-            "Use a program of the same version as the one that sealed it.",
+            "Use the same program version that encrypted the data.",
         ),
         "wallet.bad_words": _entry(
             "The recovery words are not 24 words of the BIP-39 list, or their checksum does not match.",
-            "Compare them with the paper one by one: one wrong word, or two that are swapped, is all it takes.",
+            "Compare each word with your paper copy. One wrong word or two swapped words cause this error.",
         ),
         "wallet.changed": _entry(
-            "Another command changed the wallet's file at the same time, in the same place.",
-            "Run the command again: it starts from what the file has.",
+            "Another command changed the same part of the wallet file concurrently.",
+            "Run the command again. It reloads the file.",
         ),
         "wallet.damaged": _entry(
             "The file is not a wallet, or its bytes were changed.",
@@ -1098,7 +1126,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Choose another path, or move the old wallet away: it is never overwritten.",
         ),
         "wallet.full": _entry(
-            "The wallet holds as many compartment secrets as it may.",
+            "The wallet has reached its limit of compartment secrets.",
             "Hand secrets over to custodians and remove them, or use a second wallet.",
         ),
         "wallet.missing": _entry(
@@ -1106,9 +1134,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the path, and that this user may read the file.",
         ),
         "wallet.not_taken": _entry(
-            "The node goes on signing with the old key of its institution's wallet, though the file has a new one.",
-            "See `failing` in `consilium node status`: it says why. Put that right, and run the command again: it goes "
-            "on where it stopped.",
+            "The node still signs with its institution's old key, although the wallet file has a new one.",
+            "See `failing` in `consilium node status` for the reason. Fix it and run the command again; it "
+            "resumes where it stopped.",
         ),
         "wallet.too_costly": _entry(
             "Deriving the file's key would take more memory or more passes than this program allows.",
@@ -1128,7 +1156,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "wallet.wrong_passphrase": _entry(
             "The passphrase does not open this wallet.",
-            "Type it again. Without it nobody can open the wallet.",
+            "Enter the passphrase again. The wallet cannot be opened without it.",
         ),
         "wallet.wrong_version": _entry(
             "The wallet was written by a newer program.",
@@ -1137,19 +1165,20 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
     },
     "Importing and recording": {
         "links.bad_document": _entry(
-            "The document that links two accounts is damaged, or is not signed by who it says.",
-            "Get the file again from whoever signed before you, or draw up a new link.",
+            "The account link document is damaged, or one of its signatures is not valid.",
+            "Get the file again from the previous signer, or create a new link.",
         ),
         "links.incomplete": _entry(
-            "Not everybody who must has signed the link.",
-            "Give the file to whoever the message names: they sign with `consilium patients link-accept`.",
+            "The account link is missing a required signature.",
+            "Give the file to the party that the message names, to sign with `consilium patients "
+            "link-accept`.",
         ),
         "links.linked_already": _entry(
-            "The two accounts belong together already, by way of a third.",
-            "Nothing to do: whoever reads one finds the others.",
+            "The two accounts are already linked through a third account.",
+            "No action is needed. A reader of one account also finds the others.",
         ),
         "links.not_managed": _entry(
-            "An institution speaks only for accounts that it manages.",
+            "An institution can sign only for accounts that it manages.",
             "Ask the patient to sign with the account's wallet, or the institution that manages the account.",
         ),
         "links.one_account": _entry(
@@ -1161,24 +1190,26 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Give the wallet of one of the two accounts that the link names.",
         ),
         "links.too_many": _entry(
-            "The account was linked as often as it can be.",
+            "The account has reached its link limit.",
             "Open a new account for the patient, and link that.",
         ),
         "links.unanswered": _entry(
-            "Records were made while the accounts were linked, and nobody has said whose they are.",
-            "Say of each whether it stays or moves to the other account: `consilium patients unlink` lists them.",
+            "Records were created while the accounts were linked, and have not been assigned to either "
+            "account.",
+            "Specify for each record whether it stays or moves to the other account. `consilium patients "
+            "unlink` lists them.",
         ),
         "links.unknown": _entry(
             "The two accounts are not linked.",
             "`consilium patients links` lists the links of an account.",
         ),
         "receiving.full": _entry(
-            "The records that wait to be recorded fill the room that they have, or the disk.",
-            "The sender tries again later. Give the disk room, or raise `[intake] waiting_bytes`. `consilium doctor` "
-            "shows whether the network decides.",
+            "The ingestion queue has reached its size limit, or the disk is full.",
+            "The sender should retry later. Free disk space, or raise `[intake] waiting_bytes`. `consilium "
+            "doctor` shows whether the network is committing blocks.",
         ),
         "receiving.unusable": _entry(
-            "The file of what waits to be recorded, beside the node's keys, cannot be read or written.",
+            "The ingestion queue's database cannot be read or written.",
             "Check `receiving.sqlite` in the node's folder: its permissions, and the disk.",
         ),
         "records.already_open": _entry(
@@ -1186,102 +1217,111 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Use the compartments that the ledger has for this patient.",
         ),
         "records.bad_classes": _entry(
-            "The record's further compartments are not other compartments of the same patient in ascending order.",
-            "Name each compartment of the record's further classes once, sorted by id.",
+            "The record's additional compartments must be other compartments of the same patient, in "
+            "ascending order.",
+            "List the compartment of each additional sensitivity category once, sorted by id.",
         ),
         "records.bad_sharing": _entry(
-            "The sharing asks for more custodians than there are, or names one twice.",
-            "Give between one and as many commitments as custodians, and each custodian once.",
+            "The key sharing threshold exceeds the number of custodians, or a custodian is listed twice.",
+            "Give at least one commitment and no more than there are custodians, and list each custodian "
+            "once.",
         ),
         "records.bundle_mismatch": _entry(
             "The bundle was begun for another patient, or with another count.",
             "Anchor the rest of a bundle with the same patient and count, or draw a new bundle id.",
         ),
         "readings.bad_log": _entry(
-            "The node's log of who read the institution's own records is damaged, or was changed. The message names "
-            "the first line that is wrong. Nothing is opened this way any more.",
-            "If the message says that a newer program wrote the line, install that one: nothing is wrong. Otherwise "
-            "keep a copy of the node's folder for whoever investigates, then restore the node from a backup.",
+            "The node's log of local reads is damaged or was modified. The message names the first invalid "
+            "entry. Local reads are disabled.",
+            "If the message says that a newer program wrote the entry, install that version; nothing is "
+            "damaged. Otherwise keep a copy of the node's folder for investigation, then restore the node "
+            "from a backup.",
         ),
         "readings.bad_signature": _entry(
-            "The signature of the request to read, or to see who read, is not by a key of the person who asks.",
+            "The request to read records or view the read log is not signed with one of the requester's "
+            "keys.",
             "Sign with the wallet of the person who reads.",
         ),
         "readings.bad_times": _entry(
             "The reader's computer and the node disagree about the time by more than five minutes.",
-            "Set the clocks.",
+            "Correct the clocks of both computers.",
         ),
         "readings.not_employed": _entry(
-            "Only practitioners of the institution read its own records this way.",
-            "Sign as a practitioner whom the institution enrolled. Everybody else asks the ledger: `consilium records "
-            "read`.",
+            "Only the institution's own practitioners can use local reads.",
+            "Sign as a practitioner whom the institution enrolled. Other readers request access through the "
+            "ledger with `consilium records read`.",
         ),
         "readings.not_recorded_here": _entry(
             "A record is another institution's, another patient's, or unknown.",
-            "Ask the ledger for what others recorded: `consilium records read`.",
+            "Use `consilium records read` for records that other institutions created.",
         ),
         "readings.not_yours": _entry(
             "The node has no institution's wallet, so it has no records of its own.",
             "Ask the node of the institution that recorded them.",
         ),
         "readings.out_of_order": _entry(
-            "The lines do not follow those that the ledger has a commitment to.",
-            "Nothing: the node goes on where the ledger is.",
+            "The access log entries do not continue from the last commitment on the ledger.",
+            "No action is needed. The node resumes from the ledger's position.",
         ),
         "records.bundle_too_large": _entry(
             "The import has no records, or more than one bundle may have.",
             "Split the bundle; the message names the limit.",
         ),
         "records.class_map_missing": _entry(
-            "A record is of a sensitive class, and the patient's class map is not at hand.",
+            "A record is in a sensitive category, and the patient's class map (which maps categories to "
+            "compartments) is not available.",
             "Ask the patient for the class map: only the patient's wallet can make it.",
         ),
         "records.class_map_wrong": _entry(
-            "The class map does not open the commitments that the chain has for the patient's compartments.",
-            "Ask the patient for the map again, and seal nothing with this one.",
+            "The class map does not match the on-chain commitments for the patient's compartments.",
+            "Ask the patient for the map again, and do not encrypt anything with this one.",
         ),
         "records.classes_incomplete": _entry(
-            "The compartments are not as many as the network has classes, or not exactly one of them is general.",
-            "Open one compartment of every class at once: docs/reference/contracts.md lists the classes.",
+            "There must be one compartment for each sensitivity category, and exactly one must be the "
+            "general compartment.",
+            "Create one compartment for every category in the same operation. docs/reference/contracts.md "
+            "lists the categories.",
         ),
         "records.epoch_ended": _entry(
-            "The record is sealed to an epoch that is not the compartment's current one.",
-            "Seal the record to the current epoch's key, and anchor it again.",
+            "The record is encrypted for an epoch that is not the compartment's current one.",
+            "Encrypt the record with the current epoch's key, and anchor it again.",
         ),
         "records.held": _entry(
-            "A law keeps the record where it is: moved, it would stand in two places.",
-            "`consilium erasure list` shows who holds it. Move it when the hold has ended.",
+            "The record is under a legal hold, so moving it would leave two copies.",
+            "`consilium erasure list` shows who placed the hold. Move the record after the hold ends.",
         ),
         "records.id_taken": _entry(
             "A record or compartment with this id already exists.",
-            "Draw another random id, and sign again.",
+            "Generate a new random id, and sign again.",
         ),
         "records.key_unchanged": _entry(
             "The new epoch has the public key of the epoch that it ends.",
             "Make a new compartment key for the new epoch.",
         ),
         "records.last_epoch": _entry(
-            "The compartment has had as many epochs as can be counted.",
-            "Report this: no compartment should get so far.",
+            "The compartment has reached the maximum epoch number.",
+            "Report this as a bug. No compartment should reach this limit.",
         ),
         "records.moved_already": _entry(
-            "The record was moved before, to another place than this one.",
-            "Move the record that stands in its place: the message names it.",
+            "The record has already been moved to a different destination.",
+            "Move the record that replaced it, which the message names.",
         ),
         "records.not_a_patient": _entry(
             "The identity is not a patient.",
             "Name the patient's identity.",
         ),
         "records.not_yours": _entry(
-            "Only the patient, a guardian or the patient's manager may do this; a takeover, only the patient.",
+            "Only the patient, a guardian or the managing organisation may do this. Only the patient can "
+            "claim the account.",
             "Sign as one of them.",
         ),
         "records.order_says_something": _entry(
             "The compartments are not in the order of their ids, or an id comes twice.",
-            "Sort the compartments by id: any other order would say which is of which class.",
+            "Sort the compartments by id. Any other order could reveal their sensitivity categories.",
         ),
         "records.patients_own_key": _entry(
-            "The patient made this compartment's key, and whoever makes a key can read what is sealed to it.",
+            "The patient generated this compartment's key. Another party may not replace it, because a "
+            "key's creator can read everything encrypted with it.",
             "Ask the patient to begin the epoch.",
         ),
         "records.position_taken": _entry(
@@ -1289,80 +1329,84 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Give each record of a bundle its own position, below the count.",
         ),
         "records.same_place": _entry(
-            "The record is in this place already.",
-            "Nothing to do. `--to` names the classes that it shall have, `--account` the account that it shall go to.",
+            "The record is already in the requested account and categories.",
+            "No action is needed. `--to` sets the new categories, and `--account` sets the destination "
+            "account.",
         ),
         "records.too_few_custodians": _entry(
-            "Fewer custodians could open a sensitive class together than the network demands.",
+            "The custodian threshold for a sensitive category is below the network's minimum.",
             "Share the compartment among more custodians, with at least the threshold that the network demands.",
         ),
         "records.too_many_epochs": _entry(
-            "Others than the patient began as many epochs of this compartment within 30 days as they may.",
+            "Parties other than the patient have reached the 30-day limit of new epochs for this "
+            "compartment.",
             "Wait, or ask the patient to begin the epoch.",
         ),
         "records.too_many_keepers": _entry(
-            "So many institutions keep records of this epoch that an erasure could not name one more.",
+            "This epoch has reached the limit of replica holders that an erasure can list.",
             "Begin a new epoch of the compartment, then record again.",
         ),
         "records.unknown_class": _entry(
-            "The patient's class map has no compartment of this class.",
-            "Use one of the network's classes: docs/reference/contracts.md lists them.",
+            "The patient's class map has no compartment for this sensitivity category.",
+            "Use one of the network's categories. docs/reference/contracts.md lists them.",
         ),
         "records.unknown_compartment": _entry(
             "No compartment has this id, or the patient has none yet.",
-            "`consilium keys show --json` names those of a patient's wallet, the access log those that were asked "
-            "for.",
+            "`consilium keys show --json` lists the compartments in a patient's wallet. The access log "
+            "lists those that were requested.",
         ),
     },
     "Finding patients": {
         "patients.bad_card": _entry(
-            "What was scanned or typed is no card or one-time key, or the card cannot be taken like this.",
-            "Scan or type it again. A one-time key has twelve letters and digits; a card is made anew with "
-            "`consilium patients card`.",
+            "The scanned or typed value is not a patient card or one-time key, or the card cannot be "
+            "accepted this way.",
+            "Scan or type it again. A one-time key has twelve letters and digits. `consilium patients card` "
+            "creates a new card.",
         ),
         "patients.bad_deal": _entry(
-            "A part of the tag key is wrong, or does not belong with the others.",
+            "A share of the tag key (used to match national identifiers) is invalid or inconsistent with "
+            "the others.",
             "Ask the institution that the message names for its deal again, and give every member the same files.",
         ),
         "patients.bad_part": _entry(
-            "An institution answered with something else than its part of the tag.",
-            "The others answer without it, if they are enough. Tell the institution: its node is damaged, or "
-            "lies.",
+            "An institution returned an invalid partial result for the patient lookup tag.",
+            "The lookup succeeds if enough other institutions respond. Tell the institution that its node "
+            "is faulty or compromised.",
         ),
         "patients.bad_plan": _entry(
             "A tag key cannot have these members and this threshold.",
             "Name 1 to 16 different institutions, and a threshold that they can reach.",
         ),
         "patients.bad_signature": _entry(
-            "The question is not signed by the key that it names, for this institution.",
-            "Ask again with the wallet of whoever asks, at the node of the institution that is meant.",
+            "The lookup request's signature is not valid for its key and this institution.",
+            "Retry with the requester's wallet, at the node of the intended institution.",
         ),
         "patients.directory_unusable": _entry(
-            "The node's directory of patients who can be found cannot be read or written.",
-            "The message says why. Make room on the disk, mount it for writing, or give `data/patients` in the node's "
-            "folder to the user that the node runs as: then all is as it was. Only if the message calls the file "
-            "malformed or no database, move it away and register the patients again. Until then the node attests no "
-            "erasure.",
+            "The node's patient index cannot be read or written.",
+            "The message gives the reason. Free disk space, mount the disk for writing, or make the node's "
+            "user the owner of `data/patients` in the node's folder; no data is lost. Only if the message "
+            "says that the file is malformed or not a database, move it away and register the patients "
+            "again. Until then, the node attests no erasures.",
         ),
         "patients.disabled": _entry(
-            "The node has no wallet of an institution, so it finds nobody and lets nobody be found.",
+            "The node has no institution wallet, so patient discovery is disabled.",
             "Ask the node of an institution, or give this one its wallet in `[custodian]`.",
         ),
         "patients.no_key": _entry(
-            "The node knows no tag key, without which official numbers cannot be compared.",
-            "Have the members deal one, and install it at this node: `consilium patients deal --help`.",
+            "The node has no tag key, which it needs to compare national identifiers.",
+            "Ask the members to generate one, and install it on this node: `consilium patients deal --help`.",
         ),
         "patients.no_share": _entry(
             "The institution has no share of the tag key.",
             "Ask institutions that the key names as its members; `consilium patients install` shows them.",
         ),
         "patients.not_a_dealer": _entry(
-            "The institution cannot deal for this tag key.",
-            "Only members deal a first key, and only its members pass a key on.",
+            "The institution is not allowed to contribute shares to this tag key.",
+            "Only members of the key can generate it or reshare it.",
         ),
         "patients.not_a_member": _entry(
-            "Patients cannot ask about official numbers.",
-            "Ask as an institution of the network, or as somebody who works for one.",
+            "Patients cannot look up national identifiers.",
+            "Send the request as a member institution or one of its staff.",
         ),
         "patients.not_enrolled_here": _entry(
             "The institution did not enrol this patient.",
@@ -1373,59 +1417,61 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Find out whose number it is. If one person has two accounts, register only the one that is in use.",
         ),
         "patients.other_key": _entry(
-            "Nodes have different tag keys, or one is about to lose the key that its directory depends on.",
-            "Give every member the same deals. `consilium patients install --replace` takes a key with another "
-            "secret; whoever was registered must then be registered again.",
+            "Nodes have different tag keys, or the change would replace the key that a node's patient index "
+            "depends on.",
+            "Give every member the same deal files. `consilium patients install --replace` installs a key "
+            "with a different secret, after which all patients must be registered again.",
         ),
         "patients.stale_question": _entry(
-            "The question was signed too long ago, by the clock of the node that was asked.",
-            "Ask again; if that does not help, compare the clocks of both computers.",
+            "The lookup request has expired according to the node's clock.",
+            "Retry. If that fails, compare the clocks of both computers.",
         ),
         "patients.too_few_deals": _entry(
-            "Deals of members are missing, without which there is no tag key.",
-            "A first key takes a deal of every member, one that is passed on as many as make a tag together.",
+            "The tag key cannot be assembled, because some members' deal files are missing.",
+            "A new key needs a deal file from every member. Resharing a key needs files from a threshold of "
+            "its members.",
         ),
         "patients.too_few_parts": _entry(
-            "Too few institutions answered to compute the tag of the number.",
+            "Too few institutions responded to compute the lookup tag for the identifier.",
             "Ask more members of the tag key, or wait until their nodes run again. The message says who failed.",
         ),
         "patients.too_many_cards": _entry(
-            "The node keeps as many patients' cards as it can.",
+            "The node has reached its limit of stored patient cards.",
             "Show the card itself, or ask for a one-time key in some minutes.",
         ),
         "patients.too_many_numbers": _entry(
-            "The patient is registered with as many numbers as a directory takes.",
-            "Forget the patient's numbers, and register those that are in use.",
+            "The patient has reached the limit of registered identifiers.",
+            "Remove the patient's identifiers, and register only those in use.",
         ),
         "patients.too_often": _entry(
-            "The institution asked this node as many questions as it may within a day.",
+            "The institution has reached its daily limit of lookups at this node.",
             "Wait, or ask the other institution to raise `questions_per_day` in its configuration.",
         ),
         "patients.unknown_card": _entry(
-            "No institution that was asked has a card for this one-time key, or it was given out before.",
-            "Ask the node where the patient made it, or have the patient make another: a key serves once, for "
-            "minutes.",
+            "None of the queried institutions has a card for this one-time key, or the key was already used.",
+            "Query the node where the patient created the key, or ask the patient for a new one. A key is "
+            "single-use and expires within minutes.",
         ),
     },
     "Guests": {
         "guest.bad_link": _entry(
-            "This is no link by which a patient shares, or a part of one.",
+            "This is not a patient's share link, or the link is incomplete.",
             "Copy it whole: it ends in `#/open/` and 22 characters. Or scan the QR code.",
         ),
         "guest.bad_period": _entry(
-            "What is shared by a link would already be over, or would last longer than 90 days.",
+            "The share link's end time is in the past or more than 90 days ahead.",
             "Choose an end within 90 days, and make another link then.",
         ),
         "guest.bad_text": _entry(
-            "Whom a link is for, who shares, or the passcode is too long.",
-            "Say it in up to 100 characters.",
+            "The link's recipient name, sender name or passcode is too long.",
+            "Use at most 100 characters.",
         ),
         "guest.door_taken": _entry(
-            "Somebody was already invited with the key of this link.",
+            "This link's key has already been used for an invitation.",
             "Make another link: each has a key of its own.",
         ),
         "guest.over": _entry(
-            "What was shared by this link is over: its day came, or the patient ended it.",
+            "The share link has expired, or the patient revoked it.",
             "Ask the patient for another link.",
         ),
         "guest.unknown": _entry(
@@ -1435,101 +1481,111 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
     },
     "Acts of people at home": {
         "carrying.not_from_home": _entry(
-            "The operation is not meant for people at home: a node signs no other in its institution's name.",
-            "Have a member of the network hand it in, with its own wallet.",
+            "The node does not relay this type of operation. It relays only operations that are intended "
+            "for home users.",
+            "Ask a network member to submit it with its own wallet.",
         ),
         "carrying.off": _entry(
-            "This node hands in nothing for people at home: it has no wallet of its institution, or its operator "
-            "switched that off (`hands_in` in `[carrying]`).",
-            "Ask another institution's node. Acts that name this institution can be handed in by its staff.",
+            "This node does not relay operations for home users. It has no institution wallet, or its "
+            "operator disabled relaying (`hands_in` in `[carrying]`).",
+            "Use another institution's node. If an operation names this institution as its relayer, its "
+            "staff can submit it.",
         ),
         "carrying.too_often": _entry(
-            "More acts came within a minute than the node's operator lets it take, of this key or of all together.",
-            "Wait for `retry_after_ms`, then ask again with the same acts.",
+            "The per-minute limit on relayed operations was exceeded, for this key or for the whole node.",
+            "Wait for `retry_after_ms`, then resend the same operations.",
         ),
     },
     "Rooms": {
         "rooms.bad_signature": _entry(
-            "The call is not signed by the key that it names, or what was said was changed on its way.",
-            "Say it again, with the key of the thing itself. If it happens again, do not go on talking by this node.",
+            "The signaling request is not signed by the key that it names, or the message was modified in "
+            "transit.",
+            "Resend it, signed with the participant's key. If it happens again, stop using this node for "
+            "the call.",
         ),
         "rooms.closed": _entry(
-            "The room is not open yet, or not any more.",
-            "Look when the thing begins and ends, and come back in that time.",
+            "The signaling channel is not open yet, or has closed.",
+            "Check the start and end time of the appointment or other event, and retry within that period.",
         ),
         "rooms.elsewhere": _entry(
-            "Another node has this room, where both sides meet: one of the institution that the message names.",
-            "Seal the call to that institution (`institutions.ask`): any node passes it on to the right one.",
+            "A node of the institution that the message names hosts this signaling channel.",
+            "Encrypt the request for that institution (`institutions.ask`). Any node forwards it.",
         ),
         "rooms.full": _entry(
-            "As many rooms are in use at this node as its operator allows (`rooms_max` in `[rooms]`).",
-            "Try again in a few minutes. Rooms that nobody enters any more make room by themselves.",
+            "The node has reached its limit of signaling channels (`rooms_max` in `[rooms]`).",
+            "Retry in a few minutes. Idle channels are released automatically.",
         ),
         "rooms.no_relay": _entry(
-            "The institution names TURN servers, and its node cannot read the secret that it shares with them.",
-            "Its operator finds the reason with `consilium doctor`, and in the node's log.",
+            "TURN servers are configured, but the node cannot read their shared secret.",
+            "The node's operator can find the reason with `consilium doctor` and in the node's log.",
         ),
         "rooms.not_yours": _entry(
-            "The key is of neither side of this thing.",
-            "Use the key with which the thing was made or booked. It may have another one since.",
+            "The key does not belong to either participant of this signaling channel.",
+            "Use the key that created or booked the appointment or other event. Check whether that key has "
+            "since been replaced.",
         ),
         "rooms.too_long": _entry(
-            "A text is longer than a room takes, even compressed (TEXT_BYTES_MAX, 10 KiB).",
-            "Say it in parts, or once both sides talk to each other.",
+            "The signaling message exceeds the size limit, even when compressed (TEXT_BYTES_MAX, 10 KiB).",
+            "Split the message, or send it once the peers are directly connected.",
         ),
         "rooms.unknown": _entry(
-            "There is no such thing in state, or its two sides have no room.",
-            "Compare the id. What was made a moment ago can be asked for after the next block.",
+            "The state object does not exist, or has no signaling channel.",
+            "Check the id. A newly created object is available after the next block.",
         ),
         "rooms.wrong_time": _entry(
-            "The clocks of whoever calls and of the node are more than a minute apart, or the call is an old one.",
-            "Call again by the network's time, which `node.status` tells, or set the clock.",
+            "The caller's clock differs from the node's by more than a minute, or the request is old.",
+            "Retry with the network's time from `node.status`, or correct the clock.",
         ),
     },
     "Sealed letters": {
         "letters.bad_signature": _entry(
-            "The request is not signed by the key that it names, or was changed on its way.",
-            "Ask again with the wallet of whoever asks, or with the key of the thing itself.",
+            "The request is not signed by the key that it names, or was modified in transit.",
+            "Retry with the requester's wallet, or with the state object's own key.",
         ),
         "letters.bad_size": _entry(
-            "The text is empty, or longer than a letter may be (LETTER_BYTES_MAX, 64 KiB).",
-            "Leave out what the reader does not need. What is longer belongs into a record.",
+            "The private data is empty, or exceeds the size limit (LETTER_BYTES_MAX, 64 KiB).",
+            "Leave out what the reader does not need. Store larger content as a record.",
         ),
         "letters.damaged": _entry(
-            "The bytes are not those that the letter's digest stands for.",
-            "Send them again. If you were fetching the letter, ask another node.",
+            "The private data does not match its digest.",
+            "Send it again. If you were fetching it, try another node.",
         ),
         "letters.full": _entry(
-            "The institution has left as many letters at this node as it may (LETTERS_MAX, LETTERS_BYTES_MAX).",
-            "Nodes drop letters once their things are over: end what is not needed any more, or ask other nodes.",
+            "The institution has reached its private data quota at this node (LETTERS_MAX, "
+            "LETTERS_BYTES_MAX).",
+            "Close state objects that are no longer needed, so that nodes delete their private data, or use "
+            "other nodes.",
         ),
         "letters.locked": _entry(
-            "The node took too many wrong answers for this letter (TRIES_MAX), and gives it for none any more.",
-            "Ask whoever sent the link for another one. They still see the letter, and can end the old link.",
+            "The node has permanently locked this private data after too many wrong passcodes (TRIES_MAX).",
+            "Ask the sender for a new link. The sender can still read the data and revoke the old link.",
         ),
         "letters.not_a_member": _entry(
-            "Only institutions, their staff, and patients or keys that the thing names as readers leave letters.",
-            "Sign as an institution of the network, as the patient whose thing it is, or with the thing's own key.",
+            "Only institutions, their staff, and the patients or keys that a state object lists as readers "
+            "can store private data.",
+            "Sign as a member institution, as the patient concerned, or with the state object's own key.",
         ),
         "letters.not_here": _entry(
-            "The node does not have this letter.",
-            "Ask other nodes, first that of the institution that wrote it. If none has it, have it left again.",
+            "The node does not have this private data.",
+            "Try other nodes, starting with the author's institution. If no node has it, ask the author to "
+            "store it again.",
         ),
         "letters.not_named": _entry(
-            "Nothing in state names this letter: the thing is unknown, gone or over, or names another.",
-            "Look at the thing again: it may have changed meanwhile. If it was made a moment ago, ask again.",
+            "No state object refers to this private data. The object is unknown, deleted or closed, or "
+            "refers to other data.",
+            "Read the state object again, because it may have changed. If it was just created, retry.",
         ),
         "letters.not_yours": _entry(
-            "The thing does not name whoever asks as a reader of its letter.",
-            "Sign as the institution that the thing names now, or with the thing's own key.",
+            "The requester is not listed as a reader of this private data.",
+            "Sign as the institution that the state object currently lists, or with the object's own key.",
         ),
         "letters.stale_request": _entry(
-            "The computer of whoever asks and the node disagree about the time by more than five minutes.",
-            "Set the clocks, and ask again.",
+            "The requester's clock differs from the node's by more than five minutes.",
+            "Correct the clocks, and retry.",
         ),
         "letters.wrong_answer": _entry(
             "The passcode does not belong to this link, or none was given where one is needed.",
-            "Ask whoever sent the link for the passcode. Nodes take a few wrong ones, and then none.",
+            "Ask the sender of the link for the passcode. Nodes lock the link after a few wrong attempts.",
         ),
     },
     "Consents, treatment and representatives": {
@@ -1546,17 +1602,18 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Choose a `not_after` that is later than `not_before` and than block time.",
         ),
         "consent.beyond_bounds": _entry(
-            "A manager, delegate or guardian consents to more than they may alone: docs/reference/contracts.md has "
-            "the bounds.",
+            "The consent exceeds what a managing organisation, delegate or guardian may grant alone. "
+            "docs/reference/contracts.md lists the limits.",
             "Let the patient sign, or another institution countersign.",
         ),
         "consent.beyond_lease": _entry(
-            "The consent would outlive the lease of the representative who grants it.",
-            "Let it end with the lease at the latest.",
+            "The consent would outlast the appointment of the representative who grants it.",
+            "End the consent no later than the appointment.",
         ),
         "consent.conditions_incomplete": _entry(
-            "A provision has a condition and the consent names no sealed document, or the reverse.",
-            "Seal the conditions of all conditional provisions in one document, and name its digest.",
+            "A provision has a condition but the consent refers to no encrypted conditions document, or the "
+            "reverse.",
+            "Encrypt the conditions of all conditional provisions in one document, and give its digest.",
         ),
         "consent.foreign_compartment": _entry(
             "The consent names a compartment that is not the patient's.",
@@ -1564,23 +1621,23 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "consent.id_taken": _entry(
             "A consent with this id already exists.",
-            "Draw another random id, and sign again.",
+            "Generate a new random id, and sign again.",
         ),
         "consent.not_appointed": _entry(
-            "An institution consents for a patient whom it enrolled, and the patient never appointed it. A patient "
-            "with a wallet of their own consents themselves.",
+            "The institution enrolled the patient, but the patient has not appointed it to give consent. "
+            "Patients who have their own wallet give consent themselves.",
             "Let the patient sign, or appoint the institution as a delegate: `consilium representation appoint`.",
         ),
         "consent.not_the_patient": _entry(
-            "The sender is neither the patient nor somebody who may do this for the patient.",
-            "Sign as the patient whom it is about.",
+            "The sender is neither the patient nor authorised to act for the patient.",
+            "Sign as the patient concerned.",
         ),
         "consent.purpose_missing": _entry(
             "A permit names no purpose.",
             "Name at least one purpose: only a denial may be about all of them.",
         ),
         "consent.too_many": _entry(
-            "The patient has as many current consents to this grantee as there may be.",
+            "The patient has reached the limit of active consents for this grantee.",
             "Revoke one that is no longer needed, or put several purposes into one consent.",
         ),
         "consent.too_many_actors": _entry(
@@ -1592,8 +1649,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the id. If it was granted a moment ago, wait for its receipt.",
         ),
         "consent.unknown_grantee": _entry(
-            "The grantee is not an institution, practitioner or team of this network, or not one that this can name. "
-            "A patient names guests of their own alone.",
+            "The grantee is not an eligible institution, practitioner or team of this network. A patient "
+            "can name only guests that they invited.",
             "Check the grantee's id.",
         ),
         "consent.unknown_purpose": _entry(
@@ -1605,88 +1662,91 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Import and anchor the original first, and name its record.",
         ),
         "delegation.longer": _entry(
-            "The consent that is passed on would begin before, or end after, the one that it comes from.",
+            "The delegated consent would begin before, or end after, its parent consent.",
             "Keep its period within that of the consent.",
         ),
         "delegation.not_the_grantee": _entry(
-            "Only an actor of the consent itself passes it on.",
+            "Only a grantee of the consent can delegate it.",
             "Let the institution or practitioner that the consent names do it.",
         ),
         "delegation.not_transferable": _entry(
-            "The consent does not let itself be passed on, denies something, or has exceptions.",
+            "The consent cannot be delegated: it is not transferable, contains a denial, or has exceptions.",
             "Ask the patient for a consent that is transferable, with one permit.",
         ),
         "delegation.parent_ended": _entry(
-            "The consent that would be passed on has ended or was revoked.",
+            "The parent consent has expired or was revoked.",
             "Ask the patient for a new one.",
         ),
         "delegation.too_deep": _entry(
-            "The consent was already passed on once, and goes no further.",
-            "Ask the patient, or the one whom the patient named.",
+            "The consent is itself delegated, and cannot be delegated again.",
+            "Ask the patient or the original grantee.",
         ),
         "delegation.wider": _entry(
-            "The consent that is passed on would permit more purposes or compartments than the one that it comes from.",
-            "Name a part of the consent's purposes and compartments.",
+            "The delegated consent would permit more purposes or compartments than its parent consent.",
+            "Use a subset of the parent consent's purposes and compartments.",
         ),
         "mandate.id_taken": _entry(
             "A mandate with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "mandate.not_yours": _entry(
             "Only the issuer of a mandate withdraws it.",
             "Ask the issuer.",
         ),
         "mandate.too_many": _entry(
-            "This reader has as many mandates about this patient as there may be.",
+            "This reader has reached the limit of mandates for this patient.",
             "Withdraw one that is no longer needed.",
         ),
         "mandate.unknown": _entry(
             "No mandate has this id.",
-            "Compare the id with the event that told of it.",
+            "Compare the id with the one in the mandate's event.",
         ),
         "mandate.withdrawn_already": _entry(
             "The mandate has already been withdrawn.",
             "Nothing to do.",
         ),
         "representation.bad_period": _entry(
-            "The lease would already be over, or would run too long.",
+            "The representative's appointment would end in the past, or last too long.",
             "Choose an end between now and five years ahead.",
         ),
         "representation.bad_representative": _entry(
-            "The patient, applications and guests represent nobody, nor can the patient's manager be a guardian.",
-            "Appoint another person or institution. The manager can be a delegate since version 3 of the rules.",
+            "The patient, applications and guests cannot be representatives, and the managing organisation "
+            "cannot be a guardian.",
+            "Appoint another person or institution. The managing organisation can be a delegate from "
+            "protocol version 3.",
         ),
         "representation.not_a_quarter_day": _entry(
-            "A guardian's lease ends at midnight (UTC) of 1 January, April, July or October.",
+            "A guardian's appointment must end at midnight (UTC) on 1 January, April, July or October.",
             "Choose the next quarter day, and enforce the exact end off the chain.",
         ),
         "representation.not_appointed": _entry(
-            "Nobody appointed this representative, or it was dismissed.",
+            "This representative was never appointed, or was dismissed.",
             "Look at the patient's account: `consilium representation show`.",
         ),
         "representation.not_the_patient": _entry(
-            "Only the patient does this; for a guardian also the manager, with a countersignature.",
+            "Only the patient can do this. For a guardian, the managing organisation can also do it with a "
+            "countersignature.",
             "Ask the patient.",
         ),
         "representation.out_of_date": _entry(
-            "Somebody was appointed or dismissed since this was signed.",
-            "Read the account's count again, and sign with that.",
+            "A representative was appointed or dismissed after this operation was signed.",
+            "Read the account's change counter again, and sign with the new value.",
         ),
         "representation.too_many": _entry(
-            "The patient has as many representatives as there may be.",
+            "The patient has reached the limit of representatives.",
             "Dismiss one first.",
         ),
         "takeover.classes_incomplete": _entry(
-            "A takeover hides the class of every compartment anew, each by a commitment of its own, or of none.",
+            "An account claim must give a new category commitment for every compartment, or for none.",
             "Make a commitment for each of the patient's compartments, in the order of their ids, or send none.",
         ),
         "takeover.epochs_incomplete": _entry(
-            "A takeover begins an epoch of every compartment, in the order of their ids.",
+            "An account claim must start a new epoch for every compartment, in order of compartment id.",
             "Make a new key for each of the patient's compartments.",
         ),
         "teams.id_taken": _entry(
             "A team or identity with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "teams.member_already": _entry(
             "The practitioner is already a member.",
@@ -1713,7 +1773,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask that institution.",
         ),
         "teams.too_many": _entry(
-            "The practitioner is a member of as many teams as one may be.",
+            "The practitioner has reached the limit of team memberships.",
             "Leave one first.",
         ),
         "teams.unknown": _entry(
@@ -1721,7 +1781,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the institution that formed the team for its id.",
         ),
         "treatment.bad_period": _entry(
-            "The relationship would already be over, or would run longer than thirty days.",
+            "The treatment relationship would end in the past, or last longer than thirty days.",
             "Choose an end within thirty days, and attest it again if treatment goes on.",
         ),
         "treatment.ended_already": _entry(
@@ -1730,50 +1790,50 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "treatment.id_taken": _entry(
             "A relationship with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "treatment.not_employed": _entry(
             "A practitioner who is named does not work for the institution.",
-            "Name the institution's own staff, or nobody to mean all of it.",
+            "List only the institution's own staff, or leave the list empty to include all staff.",
         ),
         "treatment.not_yours": _entry(
             "Only the institution and the patient end a relationship.",
             "Ask one of them.",
         ),
         "treatment.too_many": _entry(
-            "The institution has as many relationships with this patient as there may be.",
-            "End one that is over.",
+            "The institution has reached the limit of treatment relationships with this patient.",
+            "End a relationship that is no longer needed.",
         ),
         "treatment.unknown": _entry(
             "No relationship has this id.",
-            "Compare the id with the event that told of it.",
+            "Compare the id with the one in the relationship's event.",
         ),
     },
     "Writing": {
         "writing.bad_period": _entry(
-            "The order would already be over, would stand longer than a year, or longer than the order that it comes "
-            "from.",
-            "Choose an earlier end, or ask somebody who treats the patient to order it.",
+            "The order would end in the past, last longer than a year, or outlast its parent order.",
+            "Choose an earlier end, or ask a treating institution to place the order.",
         ),
         "writing.decided_already": _entry(
-            "This was decided already, in the same way.",
+            "The same decision has already been recorded for this entry.",
             "Nothing to do.",
         ),
         "writing.has_reason": _entry(
-            "Its author had a reason to record it. Only what was recorded without one is confirmed or hidden.",
+            "The author had a valid basis for this entry. Only entries recorded without a basis can be "
+            "confirmed or hidden.",
             "Talk to the author. To decide who reads it, change your consents.",
         ),
         "writing.id_taken": _entry(
             "An order with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "writing.no_reason": _entry(
-            "Only the patient, and institutions that have a reason to write into the chart themselves, order "
-            "something.",
+            "Only the patient, or an institution that itself has a basis to write to the chart, can place "
+            "an order.",
             "Attest the treatment first, or ask the patient.",
         ),
         "writing.not_yours": _entry(
-            "Only the patient, or who speaks for the patient, confirms or hides an entry.",
+            "Only the patient or the patient's representative can confirm or hide an entry.",
             "Ask one of them.",
         ),
         "writing.patient_decided": _entry(
@@ -1781,39 +1841,43 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the patient to change it.",
         ),
         "writing.stopped": _entry(
-            "The network stopped this institution from recording without a reason, because it did so too often.",
-            "Have whoever treats the patient order it, or ask the patient to. What has a reason is still recorded.",
+            "The network blocked this institution from recording without a basis, because it did so too "
+            "often.",
+            "Ask a treating institution or the patient to place an order. Entries that have a basis are "
+            "still accepted.",
         ),
         "writing.unknown": _entry(
-            "No complete bundle of this author has this id, or it was recorded before the network kept reasons.",
+            "This author has no complete bundle with this id, or the bundle predates the tracking of write "
+            "bases.",
             "Compare author and bundle with `consilium records list`.",
         ),
     },
     "Corrections": {
         "corrections.another_patient": _entry(
-            "The two records are of different patients: one cannot take the other's place.",
-            "Look at whose they are with `consilium records list`. What stands in the wrong chart is moved with "
-            "`consilium records move`.",
+            "The two records belong to different patients, so one cannot replace the other.",
+            "Check their patients with `consilium records list`. Use `consilium records move` for a record "
+            "that is in the wrong chart.",
         ),
         "corrections.has_versions": _entry(
-            "The record that was to take another's place corrects one already, or was itself corrected.",
+            "The replacement record already corrects another record, or has itself been corrected.",
             "Record the correction as a new record, and name that.",
         ),
         "corrections.not_read": _entry(
-            "A decision that was named did not open the outdated record, so its reader is not told of it.",
-            "Name only decisions of the access log that allowed to read this record; `consilium records correct` finds "
+            "A listed access decision did not cover the superseded record, so its reader cannot be notified "
+            "of the correction.",
+            "List only access decisions that allowed reading this record. `consilium records correct` finds "
             "them.",
         ),
         "corrections.not_yours": _entry(
-            "Only the institution that recorded something corrects it.",
-            "Ask its author. What you know better, record as an entry of your own.",
+            "Only the institution that created a record can correct it.",
+            "Ask the record's author, or add the correct information as your own entry.",
         ),
         "corrections.outdated": _entry(
-            "The record was corrected already: another took its place.",
+            "The record has already been superseded by a correction.",
             "Correct the newest version, which the message names.",
         ),
         "corrections.too_many": _entry(
-            "The record has as many versions as one may have.",
+            "The record has reached its version limit.",
             "Record it as a new entry.",
         ),
         "corrections.unknown_record": _entry(
@@ -1827,15 +1891,15 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Name an application that the reader's institution enrolled, or none.",
         ),
         "access.consent_ended": _entry(
-            "The consent that decided has been revoked or has expired since the decision.",
-            "Ask again: the new request is decided on what holds now.",
+            "The consent behind the access decision has since been revoked or has expired.",
+            "Request access again. The new request is evaluated against the current consents.",
         ),
         "access.epoch_ended": _entry(
             "The compartment has begun another epoch since the decision.",
-            "Ask again: the new request is decided on the current epoch.",
+            "Request access again. The new request is evaluated against the current epoch.",
         ),
         "access.not_a_reader": _entry(
-            "An application does not ask in its own name.",
+            "An application cannot request access on its own behalf.",
             "Send the request as the reader; the request can name the application.",
         ),
         "access.not_allowed": _entry(
@@ -1847,24 +1911,24 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Name either records or compartments.",
         ),
         "access.too_many_compartments": _entry(
-            "The records of the request lie in more compartments than one decision has room for.",
+            "The requested records span more compartments than one access decision can cover.",
             "Split the request: docs/reference/contracts.md has the limit.",
         ),
         "access.too_many_conditions": _entry(
-            "What the request names depends on more sealed conditions than one verdict has room for.",
-            "Ask for fewer records at once, or have the patient revoke consents: docs/reference/contracts.md has "
-            "the limit.",
+            "The request depends on more encrypted consent conditions than one verdict can hold.",
+            "Request fewer records at a time, or ask the patient to revoke consents. "
+            "docs/reference/contracts.md gives the limit.",
         ),
         "access.too_many_consents": _entry(
-            "So many consents could apply to what the request names that weighing them would hold up every node.",
+            "Too many consents could apply to the request. Evaluating them would slow down every node.",
             "Split the request, or the transaction: docs/reference/contracts.md has the limit.",
         ),
         "access.window_closed": _entry(
-            "The time in which custodians release what the decision allows is over.",
-            "Ask again, and fetch within 15 minutes of the decision.",
+            "The release window for this access decision has closed.",
+            "Request access again, and fetch the records within 15 minutes of the decision.",
         ),
         "custodian.bad_signature": _entry(
-            "The request for release is not signed by the key that asked the ledger.",
+            "The release request is not signed by the key that submitted the access request.",
             "Ask with the session that submitted the access request.",
         ),
         "custodian.disabled": _entry(
@@ -1872,11 +1936,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the custodian that the compartment names, or give this node its wallet in `[custodian]`.",
         ),
         "custodian.fork": _entry(
-            "Nodes proved two different blocks of one height: more than a third of the validators lied.",
+            "Nodes proved two different blocks at the same height, so more than a third of the validators "
+            "are faulty.",
             "Release nothing. Keep both receipts as evidence, and tell the institutions of the network.",
         ),
         "custodian.incomplete": _entry(
-            "The custodians left out records that the decision opens.",
+            "The custodians omitted records that the access decision covers.",
             "Ask the other custodians of the patient's compartments as well, and report the one that left them out.",
         ),
         "custodian.no_conditions": _entry(
@@ -1900,47 +1965,49 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Look at the bases of the verdicts, and ask the patient for consent.",
         ),
         "custodian.release_too_large": _entry(
-            "The decision opens more than a reader takes into memory at a time.",
+            "The access decision covers more data than a reader can load into memory in one call.",
             "Ask for fewer records at a time, or take what is released page by page.",
         ),
         "custodian.stale": _entry(
-            "The custodian's node could not make sure that it has every block: too few validators answered it, or it "
-            "lacks blocks that a quorum has. A consent may have been revoked in one of them.",
-            "Wait until the node follows the chain again, and check its peers: `consilium node status`. Other "
-            "custodians may answer meanwhile. Where the message names a clock, set that.",
+            "The custodian's node cannot confirm that it is up to date: too few validators responded, or it "
+            "lacks blocks that a quorum has. A missing block could contain a consent revocation.",
+            "Wait until the node catches up, and check its peers with `consilium node status`. Other "
+            "custodians may respond in the meantime. If the message mentions a clock, correct it.",
         ),
         "custodian.too_few_nodes": _entry(
-            "A custodian without a node asks several, and fewer than two showed a certified block.",
-            "Check the addresses and the nodes: nothing is released on the word of one.",
+            "A custodian that runs no node queries several nodes, and fewer than two returned a certified "
+            "block.",
+            "Check the addresses and the nodes. The custodian releases nothing based on a single node.",
         ),
         "custodian.unlisted": _entry(
-            "A custodian without a node cannot know which records there are, or would have to ask for too many proofs.",
+            "A custodian that runs no node cannot list the records, or would need too many proofs.",
             "Ask for the records by their ids, fewer at a time, or ask a custodian that runs a node.",
         ),
         "custodian.untold": _entry(
-            "The custodian owes the ledger so many attestations of releases that it may not release more.",
+            "The custodian has too many releases that are not yet attested on the ledger, and cannot "
+            "release more.",
             "Ask again once the custodian's node reaches the network, or ask another custodian.",
         ),
     },
     "Emergencies": {
         "emergency.bad_period": _entry(
-            "The emergency would already be over, or would last longer than the network allows.",
+            "The emergency access would end in the past, or last longer than the network allows.",
             "Choose an end within the network's `glass_ms_max`.",
         ),
         "emergency.id_taken": _entry(
             "An emergency with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "emergency.not_a_clinician": _entry(
-            "Only a practitioner with an employer breaks the glass.",
+            "Only a practitioner employed by an institution can use break-glass access.",
             "Sign as the clinician, with that person's own key.",
         ),
         "emergency.not_independent": _entry(
-            "The reviewer is involved, as the clinician's or the second person's institution, or is no institution.",
+            "The reviewer is not an institution, or employs the clinician or the co-signer.",
             "Let another institution review.",
         ),
         "emergency.not_overdue": _entry(
-            "The review is done, or its time is not over.",
+            "The review is complete, or its deadline has not passed.",
             "Wait until the review is overdue.",
         ),
         "emergency.not_yours": _entry(
@@ -1952,7 +2019,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Nothing to do.",
         ),
         "emergency.reported_already": _entry(
-            "Somebody has already reported that this review is overdue.",
+            "This review has already been reported as overdue.",
             "Nothing to do: it is counted.",
         ),
         "emergency.reviewed_already": _entry(
@@ -1960,48 +2027,51 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Read the outcome in the event or in state.",
         ),
         "emergency.too_many": _entry(
-            "The clinician has as many running emergencies about this patient as there may be.",
-            "Close one, or use one that runs.",
+            "The clinician has reached the limit of active emergencies for this patient.",
+            "Close one, or use an active one.",
         ),
         "emergency.unknown": _entry(
             "No emergency has this id.",
-            "Compare the id with the event that told of it.",
+            "Compare the id with the one in the emergency's event.",
         ),
         "summary.bad_entry": _entry(
-            "An entry of a log of openings is not signed by the institution that it names.",
+            "An entry in the offline emergency access log is not signed by the institution that it names.",
             "Report the entries as the institution's node wrote them.",
         ),
         "summary.bad_key": _entry(
-            "An emergency key takes at least two holders, all different, and points of the group.",
+            "An emergency key requires at least two distinct holders and valid group elements.",
             "Make it for two or more practitioners whom the institution employs.",
         ),
         "summary.bad_log": _entry(
-            "The local log of openings is damaged: an entry does not follow from the one before, or is cut off.",
+            "The offline emergency access log is damaged: an entry is truncated or does not follow from the "
+            "previous one.",
             "If the message says that a newer program wrote the entry, install that one: nothing is wrong. Otherwise "
             "keep the file for the review, restore it from a copy, and find out who changed it.",
         ),
         "summary.bad_times": _entry(
-            "A report's times are not in order: opened, quorum seen again, reported.",
+            "The report's times are out of order. The order must be: summary opened, quorum restored, "
+            "access reported.",
             "Check the clock of the node that wrote the entry.",
         ),
         "summary.id_taken": _entry(
             "An emergency key with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "summary.not_a_holder": _entry(
-            "Only two different holders of the emergency key open a summary, each with the key of a valid licence.",
-            "Ask holders: the institution's emergency key names them.",
+            "Opening an emergency summary requires two different holders of the emergency key, each signing "
+            "with the key of a valid licence.",
+            "Ask two of the holders listed in the institution's emergency key.",
         ),
         "summary.not_employed": _entry(
             "An emergency key is held by practitioners whom the institution employs.",
             "Name the institution's own staff.",
         ),
         "summary.not_yours": _entry(
-            "This node or sender has no part in the summary or opening.",
-            "Ask the institution that the summary is sealed to.",
+            "This node or sender is not a party to the emergency summary or its access.",
+            "Ask the institution that the summary is encrypted for.",
         ),
         "summary.opted_out": _entry(
-            "The patient wants no emergency summary kept or opened.",
+            "The patient has opted out of emergency summaries.",
             "Nothing to do: it is the patient's choice.",
         ),
         "summary.out_of_order": _entry(
@@ -2009,16 +2079,17 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Report the entries in their order. Those that were reported already are done.",
         ),
         "summary.quorum_present": _entry(
-            "Blocks are being decided, and summaries are opened only while no quorum answers.",
-            "Declare an emergency (break the glass): the ledger decides at once.",
+            "The network is committing blocks. Emergency summaries can be opened only while no quorum is "
+            "reachable.",
+            "Declare an emergency (break-glass access). The ledger decides immediately.",
         ),
         "summary.switched_off": _entry(
             "The network does not use emergency summaries.",
             "The institutions can switch them on by vote.",
         ),
         "summary.too_many": _entry(
-            "The local log holds as many unreported openings as it may.",
-            "Let the node reach the quorum: it reports them by itself.",
+            "The local log has reached its limit of unreported offline accesses.",
+            "Reconnect the node to the quorum. It then reports them automatically.",
         ),
         "summary.unknown": _entry(
             "There is no emergency summary of this patient at this institution.",
@@ -2026,28 +2097,31 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "summary.unknown_key": _entry(
             "No institution uses this emergency key now.",
-            "Seal to the institution's current key.",
+            "Encrypt the summary with the institution's current emergency key.",
         ),
     },
     "Accounting and erasure": {
         "accounting.bad_signature": _entry(
-            "The signature over the consultation is not of the key that asked.",
+            "The request for the accounting of disclosures is not signed by the key that submitted the "
+            "consultation.",
             "Sign with the key that signed `disclosure.consult`.",
         ),
         "accounting.broken": _entry(
-            "Lines of the accounting are missing, changed or out of place: they do not lead to the head on the chain.",
+            "Entries in the accounting of disclosures are missing, modified or out of order. They do not "
+            "match the hash on the chain.",
             "Do not rely on it. Ask another node, and report the one that served this.",
         ),
         "accounting.denied": _entry(
-            "The accounting is for the patient, for who represents the patient, and for auditors with a credential.",
-            "Ask as one of them. That you asked stands in the accounting.",
+            "Only the patient, the patient's representatives and credentialed auditors can view the "
+            "accounting of disclosures.",
+            "Request it in one of those roles. This attempt is recorded in the accounting.",
         ),
         "accounting.unknown": _entry(
             "This node has no certified consultation for this transaction and operation.",
             "Submit `disclosure.consult`, wait until the next block, and ask with its transaction's id.",
         ),
         "disclosure.no_decision": _entry(
-            "There is no decision, or no such verdict in it, that the release could have obeyed.",
+            "The attested release does not match any access decision or verdict.",
             "Attest only what was released on a committed decision.",
         ),
         "disclosure.not_allowed": _entry(
@@ -2064,7 +2138,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "disclosure.too_many": _entry(
             "More records were released than the verdict names.",
-            "Report it to whoever runs the custodian's node: it counts wrongly.",
+            "Report this to the operator of the custodian's node, because its count is wrong.",
         ),
         "erasure.attested_already": _entry(
             "The institution has already attested to this erasure.",
@@ -2072,32 +2146,33 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "erasure.bad_certificate": _entry(
             "The file is not an erasure certificate, was damaged, or its receipts do not belong together.",
-            "Get the certificate again: `consilium erasure certificate` makes it anew from any node.",
+            "Generate the certificate again from any node with `consilium erasure certificate`.",
         ),
         "erasure.bad_scope": _entry(
-            "The request names both records and a compartment, one thing twice, or an epoch that has not begun.",
+            "The erasure request names both records and a compartment, contains a duplicate, or names an "
+            "epoch that has not begun.",
             "Name records, or a compartment through one of its epochs, or nothing for the whole patient.",
         ),
         "erasure.contestable": _entry(
             "The patient may still contest this erasure.",
-            "Carry it out when the time that its verdict states is over.",
+            "Execute the erasure after the contest period in its verdict has ended.",
         ),
         "erasure.erased": _entry(
-            "What is named was erased: it is not opened, recorded to or erased again.",
-            "Nothing brings it back. If a compartment was erased, begin a new epoch to record again.",
+            "The data was erased. It cannot be read, added to or erased again.",
+            "Erasure cannot be undone. If a compartment was erased, begin a new epoch to record again.",
         ),
         "erasure.id_taken": _entry(
             "An erasure with this id already exists.",
-            "Draw a new random id.",
+            "Generate a new random id.",
         ),
         "erasure.mapping_needed": _entry(
-            "The institution still needs to know whose the pseudonym is: the patient is not erased as a whole, or a "
-            "hold keeps something.",
+            "The institution still needs the mapping from the pseudonym to the patient, because the "
+            "patient's data is not fully erased or is under a hold.",
             "Have the whole patient erased, or wait until the hold ends and ask again; then destroy the mapping.",
         ),
         "erasure.not_a_holder": _entry(
             "The sender is not among the holders that the erasure names, or the erasure was not carried out.",
-            "Only those who are named attest: see `consilium erasure status`.",
+            "Only the listed holders can attest. See `consilium erasure status`.",
         ),
         "erasure.not_pending": _entry(
             "The erasure is no longer pending: it was carried out, refused or contested.",
@@ -2108,15 +2183,15 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The patient orders it, a guardian for the general class, an author for its own records.",
         ),
         "erasure.too_large": _entry(
-            "The patient's compartments have more epochs than one erasure looks at, or than one transaction may.",
+            "The patient's compartments have more epochs than one erasure or one transaction can process.",
             "Erase the compartments one by one, each in a transaction of its own.",
         ),
         "erasure.too_many": _entry(
-            "The compartment or patient has as many different tombstones as are kept.",
-            "Wait until the holds of spared authors end, then erase all at once.",
+            "The compartment or patient has reached the limit of distinct tombstones.",
+            "Wait until the holds of the exempted authors end, then erase everything in one request.",
         ),
         "erasure.too_many_holders": _entry(
-            "More institutions would have to attest than one erasure names.",
+            "The erasure would need attestations from more institutions than it can list.",
             "Erase by compartment and epoch, or record by record.",
         ),
         "erasure.unknown": _entry(
@@ -2140,11 +2215,11 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Nothing to do.",
         ),
         "retention.not_yours": _entry(
-            "Only whoever placed a hold lifts it.",
+            "Only the party that placed a hold can lift it.",
             "Ask its holder.",
         ),
         "retention.too_many_holds": _entry(
-            "There are as many holds on this patient's records as there may be, or as many of the sender's own.",
+            "The patient's records have reached the limit of holds, in total or for this sender.",
             "Lift one, or wait until one ends.",
         ),
         "retention.unknown_hold": _entry(
@@ -2153,7 +2228,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
     },
 }
-"""The codes that every program knows, by the subject under which `docs/reference/errors.md` lists them."""
+"""The core error codes, grouped by their subject in `docs/reference/errors.md`."""
 
 CATALOGUE: Final[dict[str, CatalogueEntry]] = {
     code: entry for area in AREAS.values() for code, entry in area.items()
@@ -2183,7 +2258,7 @@ def declare(code: str, cause: str, remedy: str) -> None:
     """
     entry = CatalogueEntry(cause, remedy)
     if CATALOGUE.setdefault(code, entry) != entry:
-        raise ValueError(f"{code} has another meaning already")
+        raise ValueError(f"{code} is already declared with a different meaning")
 
 
 def declare_areas(areas: Mapping[str, Mapping[str, CatalogueEntry]]) -> None:

@@ -30,9 +30,10 @@ Bytes64 = Annotated[bytes, msgspec.Meta(min_length=64, max_length=64)]
 
 
 class Wire(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """Base of every value that is hashed, signed, stored or sent: an array of its fields, in their order.
+    """Base class of every value that is hashed, signed, stored or sent. It is encoded as an array of its fields in
+    order.
 
-    Such values are trees, so the collector of cycles need not look at them: there are hundreds of thousands.
+    These values have no reference cycles and are very numerous, so the garbage collector does not track them.
     """
 
 
@@ -41,8 +42,10 @@ encode: Final[Callable[[Any], bytes]] = msgspec.msgpack.Encoder().encode
 
 
 reading_types: Final = RLock()
-"""Held while msgspec meets a type for the first time. It reads the fields then, and a thread that comes upon a type
-that another has half read ends the process (msgspec 0.22: a null pointer)."""
+"""A lock held while msgspec first inspects a type.
+
+In msgspec 0.22, a thread that uses a half-inspected type crashes the process with a null pointer.
+"""
 _decoders: dict[Any, msgspec.msgpack.Decoder[Any]] = {}
 
 
@@ -52,7 +55,7 @@ def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
 
 
 def fits(raw: bytes, kind: Any) -> bool:
-    """Whether bytes that `encode` made of a value keep the bounds, which making a Struct does not look at."""
+    """Return whether encoded bytes satisfy the type's bounds. Constructing a Struct does not check them."""
     decoder = _decoders.get(kind) or _decoder(kind)
     try:
         decoder.decode(raw)
@@ -62,10 +65,11 @@ def fits(raw: bytes, kind: Any) -> bool:
 
 
 def decode(raw: bytes, kind: type[_T], bytes_max: int) -> _T:
-    """Decode one value of `kind` from exactly `raw`.
+    """Decode exactly one value of `kind` from `raw`.
 
-    Raises Refused: `codec.oversized` beyond `bytes_max`, `codec.malformed` when the bytes are no such value,
-    `codec.not_canonical` when they are not its canonical encoding.
+    Raises:
+        Refused: `codec.oversized` if `raw` exceeds `bytes_max`, `codec.malformed` if it is not a value of that
+            type, or `codec.not_canonical` if it is not the canonical encoding.
     """
     if len(raw) > bytes_max:
         raise Refused("codec.oversized", f"{_name(kind)} has {len(raw)} bytes; the limit is {bytes_max}")
@@ -73,31 +77,34 @@ def decode(raw: bytes, kind: type[_T], bytes_max: int) -> _T:
     try:
         value: _T = decoder.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise Refused("codec.malformed", f"no {_name(kind)}: {error}") from None
+        raise Refused("codec.malformed", f"not a valid {_name(kind)}: {error}") from None
     if encode(value) != raw:
         raise Refused("codec.not_canonical", f"{_name(kind)} is not canonically encoded")
     return value
 
 
 def require_known(what: str, version: object, known: int) -> None:
-    """Raises Refused `codec.newer_version` for what a newer program wrote: nothing says that it is damaged."""
+    """Raise Refused `codec.newer_version` if `version` is newer than `known`, so that the data is not reported as
+    damaged.
+    """
     if isinstance(version, int) and version > known:
         raise Refused("codec.newer_version", f"{what} has version {version}; this program knows {known}")
 
 
 def leading_version(raw: bytes) -> int | None:
-    """The version that the bytes of a Wire value begin with, whatever a newer one has behind it; None where there is no
-    small number."""
+    """Return the version number at the start of an encoded Wire value, or None if it does not start with a small
+    integer.
+    """
     return raw[1] if len(raw) > 1 and 0x91 <= raw[0] <= 0x9F and raw[1] < 0x80 else None
 
 
 def version_named(text: object, name: str) -> int | None:
-    """The version in a format's name, as in `name/1`; None where it is no such name."""
+    """Parse the version from a format name such as `name/1`, or return None if it does not match."""
     stem, _, version = str(text).partition("/")
     is_number = 0 < len(version) < 10 and all("0" <= one <= "9" for one in version)
     return int(version) if stem == name and is_number else None
 
 
 def _name(kind: Any) -> str:
-    """For messages: a union has no name of its own."""
+    """Return a type's name for error messages. Unions have no `__name__`."""
     return getattr(kind, "__name__", str(kind))

@@ -1,14 +1,12 @@
-"""The compiled path: the loops of a block that are mostly hashing, and the curve arithmetic of sealed records, as
-machine code, where its wheel is installed.
+"""Load the optional native extension that accelerates block hashing and the curve arithmetic of record encryption.
 
-Python says what is right. Each hashing loop is the twin of one in `crypto`, `merkle` or `trie`, and gives the same
-bytes, so that nodes with and without the wheel agree and keep the same files. It neither decodes nor verifies, and it
-refuses nothing: what is not as a healthy node has it goes back to the twin (`Irregular`).
+The Python code is the reference. Each native hashing loop mirrors one in `crypto`, `merkle` or `trie` and produces
+the same bytes, so nodes with and without the extension agree and write the same files. The loops do not decode,
+verify or reject anything: unusual input raises `Irregular` and falls back to Python.
 
-The curve is for `client.crypto.group` alone. It tests bytes from outside, so nothing that nodes agree on may use it.
-
-The source is in `compiled/`; docs/adr/0081-hashing-loops-have-compiled-twins.md and
-docs/adr/0083-sealing-multiplies-in-the-optional-wheel.md say why.
+Only `client.crypto.group` may use the curve functions. They validate untrusted bytes, so consensus must not depend
+on them. The source is in `compiled/`. docs/adr/0081-hashing-loops-have-compiled-twins.md and
+docs/adr/0083-sealing-multiplies-in-the-optional-wheel.md give the reasons.
 """
 
 from __future__ import annotations
@@ -17,16 +15,18 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 INTERFACE: Final = 2
-"""A wheel that was built for another one is left alone."""
+"""The required interface version. An extension built for another version is ignored."""
 
 Nodes = dict[bytes, bytes | None]
 Terms = tuple[bytes, bytes, bytes, bytes | None]
-"""Of a proof's commitment: challenge, response, power, and the base where that is not G."""
+"""The inputs of a proof commitment: challenge, response, power, and the base (None for G)."""
 
 
 class Point(Protocol):
-    """An element of Ed25519's prime-order group other than its identity, tested when it was made. Methods free the GIL,
-    and give None for a scalar that is zero or not canonical."""
+    """A validated non-identity element of Ed25519's prime-order group.
+
+    Methods release the GIL, and return None for a zero or non-canonical scalar.
+    """
 
     def times(self, scalar: bytes, /) -> bytes | None:
         """`scalar · self`, in constant time."""
@@ -44,29 +44,29 @@ class Loops(Protocol):
     Irregular: type[Exception]
 
     def digest(self, prefix: bytes, part: bytes, /) -> bytes:
-        """SHA-256 of both."""
+        """Return the SHA-256 of `prefix` followed by `part`."""
         ...
 
     def digests(self, prefix: bytes, parts: Sequence[bytes | None], /) -> list[bytes | None]:
-        """As `Tag.digests`."""
+        """Native version of `Tag.digests`."""
         ...
 
     def merkle_root(self, leaves: Sequence[bytes], /) -> bytes:
-        """As `merkle.merkle_root`."""
+        """Native version of `merkle.merkle_root`."""
         ...
 
     def apply_sorted(
         self, reader: object, kind: int, keys: list[bytes], values: list[bytes | None], /
     ) -> tuple[tuple[bytes, int] | None, Nodes, Nodes, dict[bytes, bytes]]:
-        """As `trie._passed`. Raises Irregular, and what the reader raises."""
+        """Native version of `trie._passed`. Raises Irregular, or any error from the reader."""
         ...
 
     def point(self, encoding: bytes, /) -> Point | None:
-        """None unless the bytes are the canonical encoding of such a point."""
+        """Decode a group element, or return None if the encoding is invalid or not canonical."""
         ...
 
     def commitments(self, terms: Sequence[Terms], /) -> list[bytes | None]:
-        """`Point.commitment` for each; None where a point or a scalar is none. Frees the GIL once for all."""
+        """Compute `Point.commitment` for each term, with None for invalid input. Releases the GIL once for all."""
         ...
 
 
@@ -80,4 +80,4 @@ def _installed() -> Loops | None:
 
 
 loops: Loops | None = _installed()
-"""None where everything runs in Python."""
+"""The native extension, or None if it is not available."""

@@ -1,11 +1,11 @@
-"""SHA-256 with domain tags, Ed25519 and its group: the only place on the agreed path that knows PyNaCl.
+"""Domain-separated SHA-256, Ed25519 signatures and group operations. No other consensus code uses PyNaCl.
 
-Every preimage starts with a tag, so that bytes hashed or signed for one purpose mean nothing for another. Signatures
-are made over a 32-byte tagged digest, never over raw input. Only libsodium verifies: verifiers differ on edge cases,
-and a network that mixed two could split.
+Every preimage starts with a domain tag, so bytes hashed or signed for one purpose are invalid for another.
+Signatures cover a 32-byte tagged digest, never raw input. Only libsodium verifies signatures, because verifiers
+differ on edge cases and mixing two could split a network.
 
-What is asked here about bytes from outside is answered, whatever they are: what libsodium raises for a bad point no
-contract catches, and it would stop every node at the same block.
+Functions that take untrusted bytes return a result for any input. Contracts do not catch libsodium's exceptions, so
+one would stop every node at the same block.
 
 Sources: FIPS 180-4 (SHA-256), RFC 8032 (Ed25519).
 """
@@ -31,7 +31,7 @@ SIGNATURE_BYTES: Final = 64
 GROUP_ORDER: Final = 2**252 + 27742317777372353535851937790883648493
 """The number of points in the prime-order group of Ed25519, its neutral element included."""
 NEUTRAL_POINT: Final = b"\x01" + bytes(31)
-"""That element: what a point and its opposite add up to."""
+"""The identity element of the group."""
 TAG_CHARS_MAX: Final = 40
 
 
@@ -39,19 +39,19 @@ _sha256 = hashlib.sha256
 
 
 class Hasher(Protocol):
-    """A digest in the making."""
+    """An incremental hash computation."""
 
     def update(self, piece: bytes, /) -> None:
-        """Take the next piece."""
+        """Add data to the hash."""
         ...
 
     def digest(self) -> bytes:
-        """Of all pieces so far: 32 bytes."""
+        """Return the 32-byte digest of the data so far."""
         ...
 
 
 class Tag:
-    """A domain: every preimage starts with its prefix, `len(name) || name || 0x00`."""
+    """A domain separator for hashing. Every preimage starts with `len(name) || name || 0x00`."""
 
     __slots__ = ("_prefix", "name")
 
@@ -64,11 +64,11 @@ class Tag:
 
     def digest(self, *parts: bytes) -> Digest:
         """Hash the parts one after the other. Callers give fixed-width parts, or one self-delimiting part."""
-        # Joining first is faster than feeding a copied state: the parts are short. And the name of a type is a call.
+        # Joining short parts is faster than updating a copied hash state. Calling `Digest` would add overhead.
         return _sha256(b"".join((self._prefix, *parts))).digest()  # type: ignore[return-value]
 
     def digest_of(self, part: bytes) -> bytes:
-        """As `digest`, of one part, and quicker: for callers that hash thousands."""
+        """Hash a single part. This is faster than `digest`, for use in hot loops."""
         if compiled.loops is not None:
             return compiled.loops.digest(self._prefix, part)
         return _sha256(self._prefix + part).digest()
@@ -80,7 +80,7 @@ class Tag:
     def digests(self, parts: Sequence[bytes | None]) -> list[bytes | None]: ...
 
     def digests(self, parts: Sequence[bytes | None]) -> list[bytes] | list[bytes | None]:
-        """The digest of each part by itself; None stays None."""
+        """Hash each part separately. None entries stay None."""
         prefix = self._prefix
         if compiled.loops is not None:
             return compiled.loops.digests(prefix, parts)
@@ -88,11 +88,11 @@ class Tag:
 
     @property
     def prefix(self) -> bytes:
-        """What every preimage of this domain starts with, for whoever keeps whole preimages."""
+        """The prefix of every preimage in this domain, for callers that store whole preimages."""
         return self._prefix
 
     def hasher(self) -> Hasher:
-        """The same digest of one part that comes in pieces."""
+        """Return an incremental hasher for this domain."""
         return _sha256(self._prefix)
 
 
@@ -114,16 +114,16 @@ def verify(key: bytes, digest: Digest, signature: bytes) -> bool:
 
 
 CLAIM_BYTES: Final = KEY_BYTES + DIGEST_BYTES + SIGNATURE_BYTES
-"""A claim is a key, a digest and a signature, one after the other: that the key signed the digest."""
+"""The size of one signature verification request (a claim): key, digest and signature, concatenated."""
 
 
 def verify_claims(claims: bytes) -> bytes:
-    """For each claim of 128 bytes one byte: 1 where libsodium accepts the signature, 0 where it does not.
+    """Verify concatenated 128-byte (key, digest, signature) entries. Return one byte each: 1 if valid, 0 if not.
 
-    Raises ValueError where the bytes are no whole claims.
+    Raises ValueError if the length is not a multiple of 128.
     """
     if len(claims) % CLAIM_BYTES:
-        raise ValueError(f"claims have {CLAIM_BYTES} bytes each, not {len(claims)} together")
+        raise ValueError(f"the input must be a multiple of {CLAIM_BYTES} bytes, but has {len(claims)}")
     answers = bytearray()
     for at in range(0, len(claims), CLAIM_BYTES):
         middle = at + KEY_BYTES + DIGEST_BYTES
@@ -133,22 +133,22 @@ def verify_claims(claims: bytes) -> bytes:
 
 
 Verify: TypeAlias = Callable[[bytes, Digest, bytes], bool]
-"""(key, digest, signature) -> whether it is good. `verify` everywhere but in simulations of many thousand schedules."""
+"""A signature verifier taking (key, digest, signature). Only large simulations replace the default, `verify`."""
 
 
 def is_group_point(point: bytes) -> bool:
-    """Whether 32 bytes encode a point of the prime-order group of Ed25519, canonically, and not its neutral element.
+    """Return whether 32 bytes canonically encode a non-identity point of Ed25519's prime-order group.
 
-    Part of the agreed path: a release of libsodium that answers otherwise could split a network (CVE-2025-69277 was
-    one), so the project pins a PyNaCl that carries the mended one.
+    Consensus depends on this result. A libsodium release that behaves differently could split a network (as with
+    CVE-2025-69277), so the project pins a PyNaCl version that includes the fix.
     """
     return len(point) == KEY_BYTES and bool(bindings.crypto_core_ed25519_is_valid_point(point))
 
 
 def add_points(left: bytes, right: bytes) -> bytes | None:
-    """The sum of two points of the group, each of which may be its neutral element; None where one is no such point.
+    """Add two group elements, which may be the identity. Return None if either is not in the group.
 
-    libsodium also adds points of the curve that lie outside the group: who chose them could hide a difference in a sum.
+    libsodium also adds curve points outside the group, which would let an attacker hide a difference in a sum.
     """
     if not (_is_in_group(left) and _is_in_group(right)):
         return None
@@ -156,10 +156,10 @@ def add_points(left: bytes, right: bytes) -> bytes | None:
 
 
 def multiply_point(scalar: bytes, point: bytes) -> bytes | None:
-    """`scalar` times a point of the group, which may be its neutral element; None where one of them is none.
+    """Multiply a group element, which may be the identity, by `scalar`. Return None if either input is invalid.
 
-    A scalar has 32 bytes, little-endian, and is below the order: `number.to_bytes(32, "little")`. Both are public here:
-    how long it takes tells whether one is zero.
+    The scalar is 32 little-endian bytes and below the group order: `number.to_bytes(32, "little")`. Use only public
+    inputs, because the timing reveals whether one is zero.
     """
     if len(scalar) != KEY_BYTES or int.from_bytes(scalar, "little") >= GROUP_ORDER or not _is_in_group(point):
         return None
@@ -185,7 +185,10 @@ def _keypair(seed: bytes) -> tuple[bytes, bytes]:
 
 
 class SigningKey:
-    """A key pair kept ready: deriving the secret from its seed for each signature would double its cost."""
+    """An Ed25519 key pair with its expanded secret cached.
+
+    Deriving it from the seed would double the cost of signing.
+    """
 
     __slots__ = ("_secret", "public", "seed")
 

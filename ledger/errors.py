@@ -1,10 +1,10 @@
-"""The tree of expected failures, and the one catalogue of codes behind it.
+"""The exception hierarchy for expected failures.
 
-Three readers need three answers. `Refused` answers the client: a stable code, a sentence. `PeerFault` scores a
-peer: it is never shown to a client. `InvariantBroken` means that this node contradicts itself or the network, and
-must halt rather than continue. Everything else that is raised is a bug.
+`Refused` reports an error to a client, with a stable code and a message. `PeerFault` lowers a peer's score and is
+never shown to a client. `InvariantBroken` means that this node is inconsistent with itself or the network and must
+halt. Any other exception is a bug.
 
-`CATALOGUE` in `ledger.catalogue` holds the cause and remedy of every code that has been declared.
+`CATALOGUE` in `ledger.catalogue` holds the cause and remedy of every declared code.
 """
 
 from __future__ import annotations
@@ -16,24 +16,28 @@ from consilium.ledger.catalogue import CATALOGUE, CatalogueEntry, declare, entry
 
 DETAIL_CHARS_MAX: Final = 2_000
 _FOREIGN: Final = CatalogueEntry(
-    "This program does not know the code: it belongs to an application or a version that it does not have.",
-    "Ask `consilium error` of the program that the node runs, or install its version here.",
+    "This program does not know the error code. It comes from an application or version that is not "
+    "installed here.",
+    "Run `consilium error` with the node's version of the program, or install that version here.",
 )
 _ID: Final = re.compile(r"[0-9a-f]{32}(?:[0-9a-f]{32})?", re.ASCII)
 
 
 class ConsiliumError(Exception):
-    """Root of what Consilium raises on purpose."""
+    """Base class of all exceptions that Consilium raises intentionally."""
 
 
 class Refused(ConsiliumError):
-    """A request, transaction, operation or input that is refused, with a code from the catalogue.
+    """An expected error in a request, transaction, operation or input, identified by a code from the catalogue.
 
-    The code is agreed on (it is part of receipts); the detail is for people, and never is.
+    The code is part of receipts and therefore of consensus. The human-readable detail is not.
     """
 
     def __init__(self, code: str, detail: str = "", entry: CatalogueEntry | None = None) -> None:
-        """`entry` is for what others say, who may know codes that this program does not. Raises KeyError without it."""
+        """Pass `entry` for a remote error whose code may be unknown here.
+
+        Without it, an unknown code raises KeyError.
+        """
         self.entry: CatalogueEntry = entry_of(code) if entry is None else entry
         self.code: str = code
         self.detail: str = detail[:DETAIL_CHARS_MAX]
@@ -41,7 +45,7 @@ class Refused(ConsiliumError):
 
     @property
     def words(self) -> str:
-        """What to tell a person: the detail; where that is an id alone or nothing, the cause with it."""
+        """The message to show a user: the detail, or the catalogue's cause if the detail is empty or only an id."""
         if _ID.fullmatch(self.detail):
             return f"{self.detail}: {self.entry.cause}"
         return self.detail or self.entry.cause
@@ -51,12 +55,12 @@ class Refused(ConsiliumError):
 
 
 def refused_by_others(code: str, detail: str) -> Refused:
-    """A refusal that the ledger or a node decided, whether or not this program has its code."""
+    """Build a Refused for an error from the ledger or a node, even if this program does not know its code."""
     return Refused(code, detail, CATALOGUE.get(code, _FOREIGN))
 
 
 class PeerFault(ConsiliumError):
-    """A peer sent what no honest peer sends. `weight` is how much its score suffers."""
+    """A peer sent a message that no honest peer would send. `weight` is the penalty to its score."""
 
     def __init__(self, reason: str, weight: int = 10) -> None:
         self.reason: str = reason
@@ -65,20 +69,20 @@ class PeerFault(ConsiliumError):
 
 
 class InvariantBroken(ConsiliumError):
-    """This node contradicts itself or a certified header: it halts, and says what it saw."""
+    """This node's state is inconsistent with itself or with a certified header, so the node must halt."""
 
     code = "cli.internal"
-    """What the catalogue tells whoever finds the node halted."""
+    """The catalogue code that explains the halt to the operator."""
 
 
 class Contradicted(InvariantBroken):
-    """A quorum certified another chain or state than this node computed: most often by another program's rules."""
+    """A quorum certified a different chain or state than this node computed, usually because of a version mismatch."""
 
     code = "chain.contradicted"
 
 
 class StoreFailed(InvariantBroken):
-    """The disk below a store does not do as it is told, or has lost something: `code` says which of them it is."""
+    """A store's disk failed or lost data. `code` identifies the kind of failure."""
 
     def __init__(self, code: str, detail: str) -> None:
         super().__init__(detail)
@@ -86,16 +90,16 @@ class StoreFailed(InvariantBroken):
 
 
 def sole_error(error: BaseException) -> BaseException:
-    """What a task group wrapped, where that is one error: whoever reports it wants the error, not the group."""
+    """Unwrap an exception group that contains exactly one error."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error
 
 
 class Refusal(NamedTuple):
-    """Why an application says no: a code that never changes its meaning, the cause, and what its reader can do.
+    """An application's error definition: a stable code, its cause and its remedy.
 
-    `raise NOT_READY(detail)`; the detail is for people and is not agreed on.
+    Call it to create the exception: `raise NOT_READY(detail)`. The detail is not part of consensus.
     """
 
     code: str
@@ -103,12 +107,12 @@ class Refusal(NamedTuple):
     remedy: str
 
     def __call__(self, detail: str = "") -> Refused:
-        """The refusal, to be raised."""
+        """Return a Refused exception with this code."""
         return Refused(self.code, detail)
 
 
 def declared(*refusals: Refusal) -> tuple[Refusal, ...]:
-    """Those that an application's clients raise beside its contract. The catalogue has their texts from then on."""
+    """Register errors that an application's client code raises outside its contract, and return them."""
     for refusal in refusals:
         declare(*refusal)
     return refusals

@@ -1,13 +1,13 @@
-"""Executing a block: the same block on the same state gives the same bytes on every node.
+"""Deterministic block execution: the same block and state give the same bytes on every node.
 
-Transactions run one after the other on an overlay. A transaction is atomic: if one of its operations is refused, none
-of it takes effect, and its receipt says which and why. Within a block, transactions run in the order of their rank
-(contracts give it): what takes rights away runs before what uses them, so a revocation is never late by its place in
-a block. A transaction has the rank of its latest operation, so that nothing is smuggled forward beside a revocation.
+Transactions run sequentially on an overlay. Each is atomic: if an operation is rejected, nothing takes effect, and
+the receipt identifies the operation and the error. Within a block, transactions are ordered by the rank that
+contracts assign, so that revocations run before operations that use the revoked rights. A transaction takes the
+highest rank of its operations, so bundling an operation with a revocation cannot move it forward.
 
-A transaction that is out of its validity window, or whose id was included before, is skipped without a receipt: an id
-has at most one receipt for ever. So is one for which the block has no weight left (`ledger.weight`), because state made
-the transactions before it dearer than their bodies told: it goes into a later block.
+A transaction that is outside its validity window, or whose id was already included, is skipped without a receipt,
+so an id never has more than one receipt. A transaction is also skipped, and goes into a later block, if
+state-dependent costs have used up the block's weight (`ledger.weight`).
 """
 
 from __future__ import annotations
@@ -30,20 +30,20 @@ from consilium.ledger.weight import BLOCK_WEIGHT_MAX, TRANSACTION_WEIGHT_MAX, tr
 
 OK: Final = "ok"
 POSTPONED: Final = "transaction.postponed"
-"""Skipped because the block has no weight left: whoever sealed it seals it again."""
+"""The transaction was skipped because the block ran out of weight. Its originating node batches it again."""
 RESULT_BYTES_MAX: Final = 16 * 1024
 EVENT_SUBJECTS_MAX: Final = 8
 EVENT_BYTES_MAX: Final = 16 * 1024
 LEAF_BYTES_MAX: Final = 8 * 1024 * 1024
 ANCESTORS_MAX: Final = 256
-"""Contracts may ask for the hash of a block that is at most so many heights old."""
+"""The number of recent block hashes that contracts can read."""
 
 Ancestor: TypeAlias = Callable[[int], bytes | None]
-"""The hash of this chain's block at a height, from ANCESTORS_MAX below the executed one to its parent; else None."""
+"""Looks up the block hash at one of the last ANCESTORS_MAX heights before the executing block, or returns None."""
 
 
 def no_ancestor(height: int) -> bytes | None:
-    """Where no chain is at hand."""
+    """Return None for every height, for callers that have no chain."""
     return None
 
 
@@ -51,10 +51,10 @@ ResultData = Annotated[bytes, msgspec.Meta(max_length=RESULT_BYTES_MAX)]
 
 
 class ReceiptLeaf(codec.Wire, frozen=True):
-    """What became of a transaction: a leaf of the receipts root.
+    """A transaction's outcome, stored as a leaf under the receipts root.
 
-    `code` is "ok", or the catalogue code of the refusal, and then `failed` is the index of the refused operation.
-    `results` has the contract's answer to each operation, in order; it is empty where the transaction was refused.
+    `code` is "ok" or an error code, in which case `failed` is the index of the rejected operation. `results` holds
+    each operation's return value in order, and is empty if the transaction was rejected.
     """
 
     transaction: codec.Bytes32
@@ -64,9 +64,9 @@ class ReceiptLeaf(codec.Wire, frozen=True):
 
 
 class Event(codec.Wire, frozen=True):
-    """What applications are told. `subjects` are the 16-byte ids (patient, reader, …) that an index finds it by.
+    """An event emitted by a contract. It is indexed by `subjects`, 16-byte ids such as a patient or reader.
 
-    `transaction` and `operation` say what caused it. Its place in the chain (height, index) is its cursor.
+    `transaction` and `operation` identify its cause. Its position in the chain (height, index) is its cursor.
     """
 
     kind: Annotated[str, msgspec.Meta(max_length=64)]
@@ -79,11 +79,11 @@ class Event(codec.Wire, frozen=True):
 
 @dataclass(slots=True)
 class OperationContext:
-    """What a contract may know: who speaks, when (block time), and state, on which a refused transaction is taken back.
+    """The context of a running operation: its sender, the block time, and state that is rolled back on rejection.
 
-    `validators` is the set of the next height: the newest one that a header can name already. `weighed` is what the
-    transaction's operations have looked at so far, where a contract bounds that for all of them together; `weight` is
-    what they cost so far (`charge`). `caused` are bytes of state that the sender had to add on somebody's account.
+    `validators` is the set of the next height, the newest that a header can already reference. `weighed` counts the
+    items that the transaction has examined, for contracts that limit this across operations. `weight` is the cost
+    so far (see `charge`). `caused` holds the bytes of state that the sender added on behalf of other identities.
     """
 
     state: Overlay
@@ -104,77 +104,82 @@ class OperationContext:
 
     @property
     def is_genesis(self) -> bool:
-        """Whether the operation is one of the genesis document."""
+        """Whether the operation comes from the genesis document."""
         return self.height == 0
 
     def charge(self, weight: int) -> None:
-        """Count what the transaction costs. A contract charges what follows from state, before it does it.
+        """Add to the transaction's weight. A contract charges state-dependent costs before doing the work.
 
         Raises Refused `transaction.too_heavy`.
         """
         self.weight += weight
         if self.weight > TRANSACTION_WEIGHT_MAX and not self.is_genesis:
-            raise Refused("transaction.too_heavy", f"{self.weight}; the limit is {TRANSACTION_WEIGHT_MAX}")
+            raise Refused(
+                "transaction.too_heavy",
+                f"the transaction's weight is {self.weight}; the limit is {TRANSACTION_WEIGHT_MAX}",
+            )
 
     def emit(self, kind: str, subjects: Sequence[bytes], data: bytes) -> None:
-        """Tell applications. Events of a refused transaction are dropped with it.
+        """Emit an event. It is discarded if the transaction is rejected.
 
-        Contracts bound what they tell: what passes the limits could be stored and never be read again.
+        Contracts must keep events within the limits, because a larger event could be stored but never read back.
         """
         if len(subjects) > EVENT_SUBJECTS_MAX or len(data) > EVENT_BYTES_MAX:
-            raise InvariantBroken(f"an event of {len(data)} bytes on {len(subjects)} passes the limits")
+            raise InvariantBroken(
+                f"an event with {len(data)} bytes and {len(subjects)} subjects exceeds the limits"
+            )
         event = Event(kind, list(subjects), self.transaction, self.operation, self.time_ms, data)
         self.events.append(event)
 
 
 class Contracts(Protocol):
-    """What execution asks of the contracts: `contracts.registry.Registry` is the one that answers."""
+    """The interface that execution needs from the contracts. `contracts.registry.Registry` implements it."""
 
     def authorise(self, context: OperationContext) -> None:
-        """Whether the context's key may speak for its sender now. Raises Refused."""
+        """Check that the context's key is currently authorised to sign for its sender. Raises Refused."""
         ...
 
     def rank(self, operation: Operation) -> int:
-        """The place of such operations in a block: lower runs earlier."""
+        """Return the operation's execution rank within a block. Lower ranks run first."""
         ...
 
     def weight(self, operation: Operation) -> int:
-        """What it costs at most, but for what it charges while it runs (`ledger.weight`)."""
+        """Return the operation's static weight, excluding what it charges while running (`ledger.weight`)."""
         ...
 
     def meter(self, state: Overlay, time_ms: int) -> Meter:
-        """What counts how much state the transactions of a block add, for one block on its overlay."""
+        """Return a meter that tracks the state growth of one block."""
         ...
 
     def run(self, operation: Operation, context: OperationContext) -> bytes:
-        """Carry out one operation on the context's state. Returns its result. Raises Refused."""
+        """Execute one operation on the context's state and return its result. Raises Refused."""
         ...
 
     def next_validators(self, state: StateReader, current: ValidatorSet) -> ValidatorSet:
-        """The validator set that state asks for from the height after next."""
+        """Return the validator set that the state specifies for the height after next."""
         ...
 
 
 class Rules(Protocol):
-    """All contracts that a program has: `contracts.registry.Rulebook`."""
+    """All contract versions that this program supports. `contracts.registry.Rulebook` implements it."""
 
     def at(self, state: StateReader, time_ms: int) -> Contracts:
-        """Those that are in force in the block whose parent left this state at this block time.
+        """Return the contracts that are active in the block whose parent left this state and block time.
 
-        Raises Refused `rules.missing` where the program does not have them.
+        Raises Refused `rules.missing` if this program does not support them.
         """
         ...
 
 
 class Meter(Protocol):
-    """What state a block's transactions add: `contracts.network.quotas.Meter`."""
+    """Tracks the state that a block's transactions add. `contracts.network.quotas.Meter` implements it."""
 
     def charge(self, operations: Sequence[Operation], context: OperationContext) -> None:
-        """Count what was written since the last transaction was kept. Raises Refused where it is too much."""
+        """Charge the writes since the last successful transaction to a quota. Raises Refused if it is exceeded."""
         ...
 
     def close(self) -> None:
-        """The block is at its end."""
+        """Finish metering at the end of the block."""
         ...
 
 
@@ -186,9 +191,9 @@ class SeenTransactions(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of executing one block. `leaves` are encoded ReceiptLeaf values in order of execution.
+    """The result of executing one block. `leaves` are encoded ReceiptLeaf values in execution order.
 
-    `refusals` are those of the leaves, with what contracts said: for people, in no root, and kept nowhere.
+    `refusals` holds the human-readable errors of rejected transactions. They are neither hashed nor stored.
     """
 
     height: int
@@ -203,7 +208,7 @@ class Outcome:
 
     @property
     def postponed(self) -> frozenset[bytes]:
-        """The ids of those for which the block had no weight left."""
+        """The ids of the transactions that were skipped because the block ran out of weight."""
         return frozenset(identifier for identifier, code in self.skipped if code == POSTPONED)
 
 
@@ -284,9 +289,9 @@ def execute(
 
 
 def execute_genesis(genesis: Genesis, state: StateReader, contracts: Contracts) -> Outcome:
-    """Execute the genesis operations, as one transaction of the founder whose id is the chain id.
+    """Execute the genesis operations as one transaction of the founder, with the chain id as transaction id.
 
-    Raises Refused where one of them is refused: such a document founds nothing.
+    Raises Refused if any operation is rejected, which makes the document invalid.
     """
     block_state = Overlay(state)
     chain_id = genesis.chain_id
@@ -324,7 +329,7 @@ def _run(
     weight: int | None,
     meter: Meter | None = None,
 ) -> ReceiptLeaf:
-    """`weight` is that of the operations, None for those of genesis, which nobody has to authorise or to count."""
+    """Run a transaction's operations. `weight` is None for genesis, which needs no authorisation or metering."""
     results: list[bytes] = []
     index = 0
     try:
@@ -342,6 +347,6 @@ def _run(
         if meter is not None:
             meter.charge(operations, context)
     except Refused as refusal:
-        context.refusal = refusal.with_traceback(None)  # which would hold all of the block's state
+        context.refusal = refusal.with_traceback(None)  # The traceback would keep the block's state alive.
         return ReceiptLeaf(Digest(context.transaction), refusal.code, index, [])
     return ReceiptLeaf(Digest(context.transaction), OK, None, results)

@@ -1,8 +1,8 @@
-"""The genesis document: what the institutions sign up to before the first block.
+"""The genesis document, which the founding institutions agree on before the first block.
 
-It names the first validators and the operations that found the network (who the institutions are). Its digest is the
-chain id, which every transaction and vote signs, so that nothing from one network means anything on another. The
-genesis block (height 0) is derived from it and is never voted on; the header at height 1 certifies its execution.
+It lists the first validators and the operations that create the network. Its digest is the chain id, which every
+transaction and vote signs to prevent replay on another network. The genesis block (height 0) is derived from it and
+is never voted on; the header at height 1 certifies its execution.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ GENESIS_FORMAT: Final = "consilium-genesis/1"
 GENESIS_BYTES_MAX: Final = 1024 * 1024
 GENESIS_OPERATIONS_MAX: Final = 1_000
 FOUNDER: Final = bytes(16)
-"""The sender of the genesis operations: an identity that nobody can hold a key of."""
+"""The sender of the genesis operations. No key exists for this identity."""
 
 _GENESIS_TAG: Final = Tag("consilium/genesis/1")
 
 
 class Genesis(codec.Wire, frozen=True):
-    """`network` is a label for people; `time_ms` is the block time of height 0."""
+    """A genesis document. `network` is a display name, and `time_ms` is the block time of height 0."""
 
     version: codec.Uint
     network: Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
@@ -50,7 +50,7 @@ class Genesis(codec.Wire, frozen=True):
 
 
 def genesis_block(genesis: Genesis) -> Block:
-    """The block of height 0. Its parent's roots are those of nothing: zero digests."""
+    """Return the block at height 0. It has no parent, so the parent's roots are zero digests."""
     validators = genesis.validator_set
     header = Header(
         version=BLOCK_VERSION,
@@ -71,16 +71,16 @@ def genesis_block(genesis: Genesis) -> Block:
 
 
 def genesis_to_json(genesis: Genesis) -> bytes:
-    """The file form: JSON with hexadecimal bytes, readable and diffable by the people who sign up to it."""
+    """Encode the genesis file as indented JSON with hexadecimal bytes, so that founders can read and diff it."""
     return msgspec.json.format(_compact(genesis), indent=2) + b"\n"
 
 
 def genesis_from_json(raw: bytes) -> Genesis:
-    """Read the file form and check it against the chain id that it states. Raises Refused `genesis.malformed`,
-    `codec.newer_version`.
+    """Parse a genesis file and check it against the chain id that it states.
 
-    The file has one reading: but for white space it is what `genesis_to_json` writes. A member that is there twice,
-    or that only people read, would have founders agree to something else than what nodes run.
+    Apart from white space, the file must equal the output of `genesis_to_json`. Duplicate or extra keys could make
+    founders agree to something other than what nodes run. Raises Refused `genesis.malformed`,
+    `codec.newer_version`.
     """
     if len(raw) > GENESIS_BYTES_MAX:
         raise Refused("genesis.malformed", f"{len(raw)} bytes; the limit is {GENESIS_BYTES_MAX}")
@@ -103,7 +103,7 @@ def genesis_from_json(raw: bytes) -> Genesis:
         raise Refused("genesis.malformed", "the chain id does not match the contents: the file was changed")
     if not is_as_written:
         raise Refused(
-            "genesis.malformed", "it has members that do not belong there, or values written in another way"
+            "genesis.malformed", "the file has unexpected members, or values in a non-canonical form"
         )
     return genesis
 
@@ -116,7 +116,7 @@ def _of(document: dict[str, Any]) -> Genesis:
         [Validator(bytes.fromhex(v["key"]), bytes.fromhex(v["institution"])) for v in document["validators"]],
         [Operation(o["name"], bytes.fromhex(o["body"])) for o in document["operations"]],
     )
-    # The round trip holds the values to their declared bounds.
+    # The round trip enforces the declared bounds.
     genesis = codec.decode(codec.encode(genesis), Genesis, GENESIS_BYTES_MAX)
     _ = genesis.validator_set
     return genesis

@@ -1,13 +1,11 @@
-"""RFC 6962 Merkle trees over lists, and the same tree grown leaf by leaf over all headers.
+"""RFC 6962 Merkle trees, both over fixed lists and as an append-only tree over all headers.
 
-One hash tree serves two purposes. A block commits to its transactions, receipts and batches by the root
-over a list that is at hand. A header commits to *all earlier headers* by the root over a list that only
-grows: the history root. An RFC 6962 tree over n leaves is a row of perfect trees, one per bit of n, largest
-first, bagged from the right, so a frontier of at most 63 peaks is enough to append (a Merkle mountain
-range), and both kinds of root are one function of the leaves. Hence one proof and one verifier, and a
-receipt can be extended to any later header.
+A block commits to its transactions, receipts and batches with roots over fixed lists. A header commits to *all
+earlier headers* with the history root. An RFC 6962 tree over n leaves is a row of perfect trees, one per set bit of
+n, largest first and combined from the right. Appending therefore needs at most 63 peaks (a Merkle mountain range),
+and both kinds of root use the same proof format and verifier. This lets a receipt be extended to any later header.
 
-`verify_inclusion` shares no code with what builds trees and proofs, except the two hashes.
+`verify_inclusion` shares only the two hash functions with the code that builds trees and proofs.
 
 Source: RFC 6962 section 2.1 (hashes, MTH, PATH), RFC 9162 section 2.1.3.2 (verification).
 """
@@ -101,7 +99,7 @@ def inclusion_proof_of_hashes(hashes: Sequence[bytes], index: int) -> InclusionP
 
 
 def _row_above(row: list[bytes]) -> list[bytes]:
-    # node_hash, spelled out: this is where the time of a tree goes
+    # `node_hash` is inlined, because this loop dominates the cost of building a tree.
     pairs = zip(row[::2], row[1::2], strict=False)
     above = [_sha256(b"\x01" + left + right).digest() for left, right in pairs]
     if len(row) % 2:
@@ -169,7 +167,7 @@ class MountainRange(Wire, frozen=True):
         return Digest(running)
 
     def well_formed(self) -> bool:
-        """Whether the number of peaks fits the count: to be asked of a range that came from elsewhere."""
+        """Return whether the number of peaks matches the count. Check this for any range from an untrusted source."""
         return len(self.peaks) == self.count.bit_count()
 
 

@@ -1,13 +1,12 @@
-"""Receipts: one file proves one fact to somebody who has the genesis file and nothing else.
+"""Verify receipts: self-contained proofs of one fact that need only the genesis file.
 
-This module verifies receipts and cannot build them. A fact hangs below a header by hashes. That header, or a later one
-whose history root contains it, is sealed by a quorum of the validators of its height; and their set is the genesis
-document's, or follows from it by changes that each set sealed for the next. A verifier who trusts a header of the
-chain already (from a newspaper, say) can name its hash: then the receipt must rest on that one too.
+This module cannot build receipts. Hashes link the fact to a header. That header, or a later one whose history root
+contains it, is signed by a quorum of its validator set. The set is the genesis set, or derives from it through
+changes that each set signed. A verifier that already trusts a header can pass its hash, and the receipt must then
+depend on that header.
 
-The format is in docs/concepts/receipts.md. Every byte of a receipt is signed over, hashed over or checked for
-equality, so a
-receipt with any byte changed does not verify.
+docs/concepts/receipts.md describes the format. Every byte is signed, hashed or compared, so any modification fails
+verification.
 """
 
 from __future__ import annotations
@@ -45,13 +44,13 @@ __all__ = ["Proved", "decode_receipt", "verify_receipt"]
 
 @dataclass(frozen=True, slots=True)
 class Proved:
-    """What a receipt proves, and what it rests on.
+    """The fact that a verified receipt proves, and what the proof depends on.
 
-    `height` is the block that the fact is about; `certified_height` and `time_ms` are those of the header that commits
-    to it: for verdicts and state the next block, so state is proved as of that instant, before that block's own
-    transactions. `transaction` is None for state; `leaf` is set for verdicts; `key` and `value` for state (a value of
-    None: no such key). `top_height` is the newest header's; `set_changes` counts the validator set changes on the
-    way; `trusted_height` is that of the verifier's trusted header, None where only genesis was trusted.
+    `height` is the block that the fact concerns. `certified_height` and `time_ms` belong to the header that commits
+    to it. For verdicts and state, that is the next block, so state is proved as of that time, before that block's
+    transactions. `transaction` is None for state. `leaf` is set for verdicts, and `key` and `value` for state (a
+    None value means that the key is absent). `top_height` is the newest header's height, and `set_changes` counts
+    validator set changes. `trusted_height` is the trusted header's height, or None if only genesis was trusted.
     """
 
     kind: str
@@ -70,18 +69,21 @@ class Proved:
 
 
 def verify_receipt(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Proved:
-    """Check a receipt with the genesis document alone: no node, no network, no clock.
+    """Verify a receipt offline, using only the genesis document.
 
-    `trusted` is the hash (32 bytes) of a header that the verifier knows to be the chain's: the receipt must then rest
-    on that header, and on no seal before it alone.
+    `trusted` is the 32-byte hash of a header that the verifier knows to be on the chain. The receipt must then
+    depend on that header, and not only on earlier signatures.
 
-    Raises Refused `codec.*`, `receipt.wrong_version`, `receipt.wrong_chain`, `receipt.untrusted`, `receipt.invalid`.
+    Raises Refused `codec.*`, `receipt.wrong_version`, `receipt.wrong_chain`, `receipt.untrusted`,
+    `receipt.invalid`.
     """
     receipt = decode_receipt(raw)
     chain_id = genesis.chain_id
     for header in _headers(receipt):
         if header.chain_id != chain_id:
-            raise Refused("receipt.wrong_chain", f"it is of chain {header.chain_id.hex()[:16]}…")
+            raise Refused(
+                "receipt.wrong_chain", f"the receipt belongs to chain {header.chain_id.hex()[:16]}…"
+            )
         if header.version != BLOCK_VERSION:
             raise Refused("receipt.invalid", f"a header has version {header.version}; known: {BLOCK_VERSION}")
     trusted_height = _check_trust(receipt, trusted)
@@ -102,13 +104,14 @@ def verify_receipt(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -
 
 
 def validators_of(receipt: Receipt, genesis: Genesis) -> ValidatorSet | None:
-    """Who sealed the newest header of a receipt that was verified; None where it has no seals, for it hangs from a
-    trusted header."""
+    """Return the validator set that signed a verified receipt's newest header, or None if it relies on a trusted
+    header.
+    """
     return None if receipt.sealing is None else _validators_of_top(receipt, genesis)
 
 
 def _headers(receipt: Receipt) -> list[Header]:
-    """Every header in the receipt, in no order that matters."""
+    """Return every header in the receipt, in arbitrary order."""
     headers = [receipt.header, *(change.header for change in receipt.changes)]
     if receipt.extension is not None:
         headers.append(receipt.extension.header)
@@ -118,10 +121,12 @@ def _headers(receipt: Receipt) -> list[Header]:
 
 
 def _check_trust(receipt: Receipt, trusted: bytes | None) -> int | None:
-    """Whether the receipt rests on the header that the verifier trusts. Returns that one's height."""
+    """Check that the receipt depends on the trusted header, and return that header's height."""
     if receipt.sealing is None:
         if receipt.start is not None or receipt.changes:
-            raise Refused("receipt.invalid", "it has no seals, and yet says whose they would be")
+            raise Refused(
+                "receipt.invalid", "the receipt has no commit signatures, but includes validator sets"
+            )
         needed = receipt.top
     elif receipt.start is not None:
         needed = receipt.start.header
@@ -130,11 +135,12 @@ def _check_trust(receipt: Receipt, trusted: bytes | None) -> int | None:
     else:
         found = next((header for header in _headers(receipt) if header.hash == trusted), None)
         if found is None:
-            raise Refused("receipt.untrusted", "the trusted header is not among those that it rests on")
+            raise Refused("receipt.untrusted", "the receipt does not depend on the trusted header")
         return found.height
     if trusted is None or needed.hash != trusted:
         raise Refused(
-            "receipt.untrusted", f"it rests on the header {needed.hash.hex()} at height {needed.height}"
+            "receipt.untrusted",
+            f"the receipt depends on the header {needed.hash.hex()} at height {needed.height}",
         )
     return needed.height
 
@@ -147,7 +153,7 @@ def _validators_of_top(receipt: Receipt, genesis: Genesis) -> ValidatorSet:
         if current.hash != receipt.start.header.next_validators_hash:
             raise Refused("receipt.invalid", "the trusted header does not hand over to the set given")
         if height >= receipt.top.height:
-            raise Refused("receipt.invalid", "the trusted header is not below the one that is sealed")
+            raise Refused("receipt.invalid", "the trusted header is not below the signed header")
     for change in receipt.changes:
         if not height < change.header.height < receipt.top.height:
             raise Refused("receipt.invalid", "the validator set changes are out of order")
@@ -163,7 +169,7 @@ def _set_in_order(validators: list[Validator]) -> ValidatorSet:
 
 
 def set_after(before: ValidatorSet, change: SetChange) -> ValidatorSet:
-    """The set that a change hands over to. Raises Refused `receipt.invalid`."""
+    """Apply a validator set change and return the new set. Raises Refused `receipt.invalid`."""
     removed, added = change.removed, change.added
     if not removed and not added:
         raise Refused("receipt.invalid", "a validator set change changes nothing")
@@ -172,12 +178,14 @@ def set_after(before: ValidatorSet, change: SetChange) -> ValidatorSet:
     if removed and removed[-1] >= before.n:
         raise Refused("receipt.invalid", f"validator {removed[-1]} of {before.n} is removed")
     if any(validator in before.validators for validator in added):
-        raise Refused("receipt.invalid", "a validator is added that was there")
+        raise Refused("receipt.invalid", "an added validator is already in the set")
     kept = [validator for place, validator in enumerate(before.validators) if place not in removed]
     if added:
         _set_in_order(added)
     if not 1 <= len(kept) + len(added) <= VALIDATORS_MAX:
-        raise Refused("receipt.invalid", f"a set of {len(kept) + len(added)} validators")
+        raise Refused(
+            "receipt.invalid", f"the new set has an invalid size of {len(kept) + len(added)} validators"
+        )
     following = _set_in_order(sorted([*kept, *added], key=lambda validator: validator.key))
     if change.header.next_validators_hash != following.hash:
         raise Refused(
@@ -187,10 +195,10 @@ def set_after(before: ValidatorSet, change: SetChange) -> ValidatorSet:
 
 
 def certificate_of(header: Header, sealing: Sealing) -> CommitCertificate:
-    """Put the certificate of a header together again. Raises Refused `receipt.invalid`; its seals are not checked."""
+    """Rebuild a header's commit certificate, without verifying its signatures. Raises Refused `receipt.invalid`."""
     places = [place for place in range(sealing.sealers.bit_length()) if sealing.sealers >> place & 1]
     if sealing.sealers >> VALIDATORS_MAX or len(sealing.signatures) != len(places) * SIGNATURE_BYTES:
-        raise Refused("receipt.invalid", "the signatures are not as many as the sealers")
+        raise Refused("receipt.invalid", "the number of signatures does not match the number of signers")
     seals = [
         Seal(place, sealing.signatures[number * SIGNATURE_BYTES : (number + 1) * SIGNATURE_BYTES])
         for number, place in enumerate(places)
@@ -204,20 +212,20 @@ def _check_sealed(header: Header, sealing: Sealing, validators: ValidatorSet) ->
 
 def _check_extension(header: Header, extension: Extension) -> None:
     if extension.header.height <= header.height:
-        raise Refused("receipt.invalid", "the later header is not later")
+        raise Refused("receipt.invalid", "the extension's header is not later than the receipt's header")
     if _root_above(header.hash, extension.in_history) != extension.header.history_root:
         raise Refused("receipt.invalid", "the later header's history does not contain the receipt's header")
 
 
 def _root_above(leaf: bytes, path: MerklePath) -> bytes:
-    """The root that the path leads to from the leaf's data. Raises Refused where it is no path."""
+    """Compute the root from a leaf's data and its Merkle path. Raises Refused if the path is malformed."""
     if path.left >> len(path.siblings):
-        raise Refused("receipt.invalid", "a Merkle path has sides beyond its end")
+        raise Refused("receipt.invalid", "a Merkle path has direction bits beyond its length")
     running = leaf_hash(leaf)
     for place, sibling in enumerate(path.siblings):
         left = path.left >> place & 1
         if left and sibling == running:
-            # Over two equal halves both sides are true: the right one is the rule.
+            # With two equal halves, either side would verify. Only the right side is canonical.
             raise Refused("receipt.invalid", "a Merkle path has its own hash on the left")
         running = node_hash(sibling, running) if left else node_hash(running, sibling)
     return running

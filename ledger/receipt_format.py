@@ -1,8 +1,7 @@
-"""The format of receipts: the wire values that `ledger.receipt` checks. docs/concepts/receipts.md says what each
-byte is for.
+"""The wire format of the receipts that `ledger.receipt` verifies. docs/concepts/receipts.md documents every field.
 
-Nothing here is redundant on purpose: what a header says is not said again beside it, so that no two fields can
-disagree, and every byte is hashed, signed over or compared.
+The format deliberately has no redundancy, so no two fields can disagree, and every byte is hashed, signed or
+compared.
 """
 
 from __future__ import annotations
@@ -33,10 +32,11 @@ RawTransaction = Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)
 
 
 class MerklePath(codec.Wire, frozen=True):
-    """From a leaf up to a root: bit i of `left` is set where sibling i (the lowest is 0) stands on the left.
+    """A Merkle path from a leaf to a root. Bit i of `left` is set if sibling i (counting from the leaf) is on the
+    left.
 
-    It proves that the leaf is in the list and not at which place: an RFC 6962 root does not fix the list's length, so
-    a place and a length beside the path could be changed without anybody noticing.
+    It proves membership but not position. An RFC 6962 root does not fix the list's length, so an index and length
+    stored with the path could be changed undetected.
     """
 
     left: codec.Uint
@@ -44,9 +44,9 @@ class MerklePath(codec.Wire, frozen=True):
 
 
 class TransactionStatement(codec.Wire, frozen=True, tag="transaction"):
-    """The transaction is in the block of the receipt's header: in a batch, which is in the block.
+    """A statement that a transaction is in a batch of the receipt's block.
 
-    Not that it took effect, nor even that it was executed: that is a verdict's to say.
+    It does not show that the transaction was executed or succeeded. A verdict statement shows that.
     """
 
     transaction: RawTransaction
@@ -57,7 +57,10 @@ class TransactionStatement(codec.Wire, frozen=True, tag="transaction"):
 
 
 class VerdictStatement(codec.Wire, frozen=True, tag="verdict"):
-    """What became of the transaction at the height before the receipt's header: `leaf` is an encoded ReceiptLeaf."""
+    """A statement of a transaction's outcome at the height before the receipt's header.
+
+    `leaf` is an encoded ReceiptLeaf.
+    """
 
     transaction: RawTransaction
     leaf: Annotated[bytes, msgspec.Meta(max_length=LEAF_BYTES_MAX)]
@@ -76,10 +79,9 @@ Statement = TransactionStatement | VerdictStatement | StateStatement
 
 
 class Sealing(codec.Wire, frozen=True):
-    """A commit certificate without what the header beside it says.
+    """A compact commit certificate that omits the fields already in its header.
 
-    Bit i of `sealers` is set where validator i sealed, in the set's order; `signatures` are theirs, in that order, one
-    after the other.
+    Bit i of `sealers` is set if validator i signed. `signatures` concatenates their signatures in that order.
     """
 
     view: codec.Uint
@@ -88,8 +90,10 @@ class Sealing(codec.Wire, frozen=True):
 
 
 class SetChange(codec.Wire, frozen=True):
-    """A header, sealed by the set before it, that hands over to another: without `removed` (places in the set before,
-    ascending), and with `added` (ascending by key)."""
+    """A validator set change, in a header signed by the previous set.
+
+    `removed` holds ascending indexes into that set, and `added` is sorted by key.
+    """
 
     header: Header
     sealing: Sealing
@@ -100,7 +104,7 @@ class SetChange(codec.Wire, frozen=True):
 
 
 class Start(codec.Wire, frozen=True):
-    """A header that the verifier must trust already, and the set that it hands over to, in the order of keys."""
+    """A header that the verifier must already trust, with its next validator set in key order."""
 
     header: Header
     validators: Annotated[list[Validator], msgspec.Meta(min_length=1, max_length=VALIDATORS_MAX)]
@@ -114,13 +118,13 @@ class Extension(codec.Wire, frozen=True):
 
 
 class Receipt(codec.Wire, frozen=True):
-    """`sealing` is of the *top*: the extension's header where there is one, else `header`.
+    """A receipt. `sealing` certifies the *top* header: the extension's header if there is one, and otherwise `header`.
 
-    `changes` lead, oldest first, from the genesis set (or the set of `start`) to the set that sealed the top. Without
-    a sealing the verifier must trust the top itself, and there is neither a start nor changes.
+    `changes` lead, oldest first, from the genesis set (or the set of `start`) to the set that signed the top.
+    Without `sealing`, the verifier must trust the top header itself, and there is no start and no changes.
 
-    `checksum` is over all bytes before it. It keeps nobody from lying: it is there for damage that would make another
-    true statement, since a proof that one key is absent may prove it of a neighbour, too.
+    `checksum` covers all preceding bytes. It is not a security measure. It detects corruption that would produce
+    another true statement, since an absence proof for one key may also hold for a neighbouring key.
     """
 
     version: codec.Uint
@@ -134,19 +138,19 @@ class Receipt(codec.Wire, frozen=True):
 
     @property
     def top(self) -> Header:
-        """The newest header: the one that the receipt hangs from."""
+        """The newest header in the receipt."""
         return self.header if self.extension is None else self.extension.header
 
 
 def encode_receipt(receipt: Receipt) -> bytes:
-    """The bytes of a receipt, with its checksum put right."""
+    """Encode a receipt and fill in its checksum."""
     return _with_checksum(codec.encode(receipt))
 
 
 def decode_receipt(raw: bytes) -> Receipt:
     """Decode a receipt file. Raises Refused `codec.*`, `receipt.wrong_version`, `receipt.invalid` (damaged)."""
     if len(raw) > 1 and 0x91 <= raw[0] <= 0x9F and raw[1] < 0x80 and raw[1] != RECEIPT_VERSION:
-        # An array that starts with a small number: another version's receipt may have any other shape behind it.
+        # Check the leading version number first, because other versions may have any structure after it.
         raise Refused("receipt.wrong_version", f"version {raw[1]}; known: {RECEIPT_VERSION}")
     receipt = codec.decode(raw, Receipt, RECEIPT_BYTES_MAX)
     if receipt.version != RECEIPT_VERSION:

@@ -1,13 +1,10 @@
-"""The format of snapshots, and how each piece of one is checked alone. Checks, and cannot build.
+"""The snapshot format, and independent verification of each piece. This module cannot build snapshots.
 
-A *snapshot* is the state after one height, and what a node needs beside it to execute the next. It is believed for one
-reason: the next header, sealed by a quorum, names the state root and the receipts root of that height. The manifest
-carries that header with its seals, and what leads to their validator set from genesis, as a receipt does. Everything
-else hangs below it by hashes: the state in *parts*, each a subtree of the trie with the hash that its parent named;
-earlier blocks by their successors' `parent`; receipt leaves by the next header's receipts root. So a piece is
-accepted or refused when it arrives, whoever sent it, and nothing is ever taken on a peer's word.
-
-docs/internals/snapshots.md
+A *snapshot* is the state after one height, plus what a node needs to execute the next. The next header, signed by a
+quorum, authenticates it through its state root and receipts root. The manifest carries that header, its commit
+signatures and the validator set changes since genesis. Hashes link everything else to it: state *parts* (trie
+subtrees) through their parents, earlier blocks through `parent`, and receipt leaves through the receipts root. Each
+piece is therefore verified on arrival, and no peer is trusted. See docs/internals/snapshots.md.
 """
 
 from __future__ import annotations
@@ -59,14 +56,14 @@ MANIFEST_BYTES_MAX: Final = 4 * 1024 * 1024
 LEAVES_MAX: Final = BLOCK_TRANSACTIONS_MAX
 BLOCKS_MAX: Final = 512
 BLOCKS_BYTES_MAX: Final = 1024 * 1024 + BLOCK_BYTES_MAX
-"""Of a run of blocks without their batches."""
+"""The size limit of a run of blocks, excluding their batches."""
 
 
 class Manifest(codec.Wire, frozen=True):
-    """The snapshot of the state after `height`: why it may be believed.
+    """The proof that authenticates a snapshot of the state after `height`.
 
-    `header` is the one at `height + 1`, with its sealing; `sealing_below` seals the one at `height`. `changes` are all
-    changes of the validator set up to `height + 1` itself, the oldest first.
+    `header` is at `height + 1`, and `sealing` certifies it. `sealing_below` certifies the header at `height`.
+    `changes` lists all validator set changes up to and including `height + 1`, oldest first.
     """
 
     version: codec.Uint
@@ -91,7 +88,10 @@ class RowsPart(codec.Wire, frozen=True, tag="rows"):
 
 
 class BranchPart(codec.Wire, frozen=True, tag="branch"):
-    """What stands at a prefix with more keys than one part holds: the hashes of its present slots, ascending."""
+    """A branch node, sent for a prefix that has too many keys for one part.
+
+    It holds its children's hashes in slot order.
+    """
 
     bitmap: Annotated[int, msgspec.Meta(ge=1, le=0xFFFF)]
     hashes: Annotated[bytes, msgspec.Meta(max_length=BRANCH_SLOTS * DIGEST_BYTES)]
@@ -103,10 +103,10 @@ Leaf = Annotated[bytes, msgspec.Meta(max_length=LEAF_BYTES_MAX)]
 
 @dataclass(frozen=True, slots=True)
 class Certified:
-    """What a manifest that was checked proves.
+    """The contents of a verified snapshot manifest.
 
-    `sets` are all validator sets that headers up to `header` named, the newest last; `certificates` those of the
-    headers that handed over, with the one of `header`; `voters` seal at `height`.
+    `sets` holds every validator set up to `header`, newest last. `certificates` certifies each header that changed
+    the set, and `header` itself. `voters` is the validator set of `height`.
     """
 
     height: int
@@ -118,9 +118,9 @@ class Certified:
 
 
 def decode_manifest(raw: bytes) -> Manifest:
-    """Raises Refused `codec.*`, `snapshot.wrong_version`."""
+    """Decode a snapshot manifest. Raises Refused `codec.*`, `snapshot.wrong_version`."""
     if len(raw) > 1 and 0x91 <= raw[0] <= 0x9F and raw[1] < 0x80 and raw[1] != SNAPSHOT_VERSION:
-        # Another version's manifest may have any other shape behind its number.
+        # Other versions may have any structure after the version number.
         raise Refused("snapshot.wrong_version", f"version {raw[1]}; known: {SNAPSHOT_VERSION}")
     manifest = codec.decode(raw, Manifest, MANIFEST_BYTES_MAX)
     if manifest.version != SNAPSHOT_VERSION:
@@ -129,14 +129,16 @@ def decode_manifest(raw: bytes) -> Manifest:
 
 
 def check_manifest(manifest: Manifest, genesis: Genesis) -> Certified:
-    """Check that the manifest's header is one of this chain. Costs a verify per seal.
+    """Verify that the manifest's header belongs to this chain. This checks every commit signature.
 
     Raises Refused `snapshot.wrong_chain`, `snapshot.invalid`.
     """
     headers = [manifest.header, *(change.header for change in manifest.changes)]
     for header in headers:
         if header.chain_id != genesis.chain_id:
-            raise Refused("snapshot.wrong_chain", f"it is of chain {header.chain_id.hex()[:16]}…")
+            raise Refused(
+                "snapshot.wrong_chain", f"the snapshot belongs to chain {header.chain_id.hex()[:16]}…"
+            )
         if header.version != BLOCK_VERSION:
             raise Refused(
                 "snapshot.invalid", f"a header has version {header.version}; known: {BLOCK_VERSION}"
@@ -150,7 +152,7 @@ def check_manifest(manifest: Manifest, genesis: Genesis) -> Certified:
 
 
 def _cross(manifest: Manifest, genesis: Genesis) -> Certified:
-    """Walk from the genesis set over the changes, as a receipt's verifier does, to the set that sealed the header."""
+    """Apply the validator set changes from genesis, and verify the header with the resulting set."""
     top = manifest.header
     current, height = genesis.validator_set, 0
     voters, sealers = current, current
@@ -180,7 +182,7 @@ def _cross(manifest: Manifest, genesis: Genesis) -> Certified:
 
 @dataclass(frozen=True, slots=True)
 class CheckedRows:
-    """Rows that are all of a subtree: with their paths, the subtree's branches, and how its parent refers to it."""
+    """The verified rows of a complete subtree, with their paths, its root reference and its branch nodes."""
 
     rows: Sequence[StateRow]
     paths: Sequence[bytes]
@@ -203,11 +205,11 @@ def check_rows(part: RowsPart, prefix: bytes, expected: bytes) -> CheckedRows:
         previous = path
     if not pairs:
         if prefix or expected != EMPTY_STATE_ROOT:
-            raise Refused("snapshot.invalid", "a part without rows")
+            raise Refused("snapshot.invalid", "a snapshot part has no rows")
         return CheckedRows((), (), NodeRef(EMPTY_STATE_ROOT, False), ())
     subtree, nodes = build(pairs, prefix)
     if subtree.hash != expected:
-        raise Refused("snapshot.invalid", "the rows of a part do not have its hash")
+        raise Refused("snapshot.invalid", "the rows of a part do not match its hash")
     return CheckedRows(part.rows, [path for path, _ in pairs], subtree, nodes)
 
 
@@ -215,9 +217,9 @@ def check_branch(part: BranchPart, expected: bytes) -> list[tuple[int, bytes]]:
     """(slot, hash of the subtree) for each present slot. Raises Refused `snapshot.invalid`."""
     slots = [slot for slot in range(BRANCH_SLOTS) if part.bitmap >> slot & 1]
     if len(part.hashes) != len(slots) * DIGEST_BYTES:
-        raise Refused("snapshot.invalid", "the hashes of a branch are not as many as its slots")
+        raise Refused("snapshot.invalid", "the number of hashes in a branch does not match its slots")
     if BRANCH_TAG.digest(part.bitmap.to_bytes(2, "big"), part.hashes) != expected:
-        raise Refused("snapshot.invalid", "a branch does not have its hash")
+        raise Refused("snapshot.invalid", "a branch does not match its hash")
     return [
         (slot, part.hashes[place * DIGEST_BYTES : (place + 1) * DIGEST_BYTES])
         for place, slot in enumerate(slots)
@@ -225,13 +227,12 @@ def check_branch(part: BranchPart, expected: bytes) -> list[tuple[int, bytes]]:
 
 
 def check_run(blocks: Sequence[Block], last: int, expected: bytes) -> None:
-    """Check a run of blocks, ascending, that ends with the block of hash `expected` at height `last`.
+    """Verify an ascending run of blocks that ends at height `last` with the hash `expected`.
 
-    Genesis is nobody's to send: a run that reaches down to it would be joined to nothing. Raises Refused
-    `snapshot.invalid`.
+    The run must not include genesis, which peers never send. Raises Refused `snapshot.invalid`.
     """
     if not blocks:
-        raise Refused("snapshot.invalid", "a run without blocks")
+        raise Refused("snapshot.invalid", "a run of blocks is empty")
     if len(blocks) > last:
         raise Refused("snapshot.invalid", f"{len(blocks)} blocks up to height {last}: genesis is not sent")
     for block in reversed(blocks):
@@ -245,12 +246,12 @@ def check_run(blocks: Sequence[Block], last: int, expected: bytes) -> None:
 
 
 def check_leaves(leaves: Sequence[bytes], receipts_root: bytes) -> list[bytes]:
-    """The ids of the transactions whose receipt leaves these are: all of a height's, in their order.
+    """Verify all receipt leaves of a height, and return their transaction ids in order.
 
-    `receipts_root` is the next header's. Raises Refused `snapshot.invalid`.
+    `receipts_root` comes from the next header. Raises Refused `snapshot.invalid`.
     """
     if merkle_root(leaves) != receipts_root:
-        raise Refused("snapshot.invalid", "the receipts do not have their root")
+        raise Refused("snapshot.invalid", "the receipts do not match their root")
     return [bytes(codec.decode(leaf, ReceiptLeaf, LEAF_BYTES_MAX).transaction) for leaf in leaves]
 
 

@@ -15,7 +15,7 @@ STATE_KEY_BYTES_MAX: Final = 128
 STATE_VALUE_BYTES_MAX: Final = 64 * 1024
 
 _UNREAD: Final = b"unread"
-"""Told from any value by what it is, not by what it says."""
+"""A sentinel for a key that has not been read. It is compared by identity."""
 
 _Answer = TypeVar("_Answer")
 _Arguments = TypeVarTuple("_Arguments")
@@ -54,10 +54,10 @@ class MemoryState:
 
 
 class Overlay:
-    """Copy on write over a reader that does not change meanwhile: what is read or written is kept here, in one dict.
+    """A copy-on-write view of an unchanging state reader, used for one block or one query.
 
-    For the time of one block, or of one question. Writes since the last `keep` are taken back by `drop`, which is what
-    makes a transaction atomic; reads stay, whoever asked.
+    `drop` rolls back the writes since the last `keep`, which makes transactions atomic. Cached reads survive a
+    rollback.
     """
 
     __slots__ = ("_answers", "_base", "_before", "_grounds", "_undo", "_values")
@@ -66,13 +66,13 @@ class Overlay:
         self._base = base
         self._values: dict[bytes, bytes | None] = {}
         self._before: dict[bytes, bytes | None] = {}
-        """What the base has under each key that was ever written."""
+        """The base's value for each key that was written."""
         self._undo: dict[bytes, bytes | None] = {}
-        """What stood under each key that was written since the last `keep`."""
+        """The previous value of each key written since the last `keep`."""
         self._answers: dict[tuple[object, ...], Any] = {}
-        """To questions of `recall`."""
+        """The results memoised by `recall`."""
         self._grounds: set[bytes] = set()
-        """The keys that were read for these answers."""
+        """The keys that the memoised results depend on."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value under `key` as written here, else the base's."""
@@ -84,10 +84,10 @@ class Overlay:
     def recall(
         self, question: Callable[[StateReader, *_Arguments], _Answer], *arguments: *_Arguments
     ) -> _Answer:
-        """`question(self, *arguments)`, asked once for as long as nothing changes that it read.
+        """Return `question(self, *arguments)`, memoised until a key that it read changes.
 
-        The transactions of a block mostly come from few senders and concern few patients. A question follows from state
-        and arguments alone, and nobody changes its answer. What it raises is not remembered.
+        This pays off because a block's transactions usually involve few senders and patients. The function must
+        depend only on state and its arguments, and callers must not mutate its result. Exceptions are not cached.
         """
         asked = (question, arguments)
         answer: _Answer = self._answers.get(asked, _UNREAD)
@@ -96,9 +96,9 @@ class Overlay:
         return answer
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Write a value. Contracts bound what they write: a value beyond the limit is this code's fault."""
+        """Write a value. Contracts must respect the size limits, so exceeding them raises InvariantBroken."""
         if not 0 < len(key) <= STATE_KEY_BYTES_MAX or len(value) > STATE_VALUE_BYTES_MAX:
-            raise InvariantBroken(f"a state entry of {len(key)} + {len(value)} bytes passes the limits")
+            raise InvariantBroken(f"a state entry of {len(key)} + {len(value)} bytes exceeds the limits")
         self._write(key, value)
 
     def delete(self, key: bytes) -> None:
@@ -106,19 +106,19 @@ class Overlay:
         self._write(key, None)
 
     def keep(self) -> None:
-        """What was written stays: the next `drop` takes back only what is written from now on."""
+        """Keep the writes so far, so that the next `drop` rolls back only later ones."""
         if self._undo:
             self._undo = {}
 
     def drop(self) -> None:
-        """Take back what was written since the last `keep`."""
+        """Roll back the writes since the last `keep`."""
         if not self._grounds.isdisjoint(self._undo):
             self._forget()
         self._values.update(self._undo)
         self._undo = {}
 
     def growth(self) -> int:
-        """By how many bytes of keys and values state is longer than at the last `keep`; negative where shorter."""
+        """Return the net change in bytes of keys and values since the last `keep`."""
         values, grown = self._values, 0
         for key, old in self._undo.items():
             value = values[key]
@@ -129,7 +129,7 @@ class Overlay:
         return grown
 
     def changes(self) -> list[Change]:
-        """What differs from the base, sorted by key: the same on every node, however it was written."""
+        """Return the differences from the base, sorted by key so that the result is deterministic."""
         values, before = self._values, self._before
         return [(key, value) for key in sorted(before) if (value := values[key]) != before[key]]
 

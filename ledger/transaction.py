@@ -1,11 +1,11 @@
-"""The signed envelope of 1..N operations, and the proof in the type that its signature was checked.
+"""Signed transactions of one or more operations, and a wrapper type that proves their signature was verified.
 
-A transaction is atomic: all its operations take effect, or none. One signature covers them all, because verifying it
-is the dearest step of a transaction's life. Whether a signature is good depends on the bytes alone (the key is in the
-envelope); whether that key may speak for the sender is a verdict at execution, from committed state.
+A transaction is atomic. One signature covers all its operations, because verification is the most expensive
+processing step. The transaction includes its public key, so the signature can be checked without state. Whether
+that key may sign for the sender is decided at execution.
 
-The id leaves the signature out: the same statement signed twice is one transaction, so it cannot be replayed with a
-fresh signature. Batches commit to the whole bytes, signature included.
+The id excludes the signature, so a transaction cannot be replayed with a new signature. Batches commit to all
+bytes, including the signature.
 """
 
 from __future__ import annotations
@@ -33,19 +33,19 @@ _T = TypeVar("_T")
 
 
 def identity_of(key: bytes) -> bytes:
-    """The id (16 bytes) of the identity that is founded with this signing key; it outlives the key's rotation."""
+    """Derive the 16-byte id of an identity from its first signing key. The id stays the same after key rotation."""
     return _IDENTITY_TAG.digest(key)[:16]
 
 
 class Operation(codec.Wire, frozen=True):
-    """One act: the contract's name for it, and the canonical bytes of its body, which only that contract reads."""
+    """One contract call: the operation's name and its canonically encoded body, which only that contract decodes."""
 
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=OPERATION_NAME_CHARS_MAX)]
     body: Annotated[bytes, msgspec.Meta(max_length=OPERATION_BODY_BYTES_MAX)]
 
 
 class Transaction(codec.Wire, frozen=True):
-    """`valid_until` is block time, milliseconds since 1970 (UTC): the first instant at which it is refused."""
+    """A signed transaction. It expires when block time reaches `valid_until` (Unix milliseconds)."""
 
     version: codec.Uint
     chain_id: codec.Bytes32
@@ -100,7 +100,7 @@ def _signing_digest(transaction: Transaction) -> Digest:
 
 
 def transaction_id(transaction: Transaction) -> Digest:
-    """The id: the digest that is signed. Says nothing of whether the signature is good."""
+    """Return the transaction id, which is the signed digest. This does not verify the signature."""
     return _signing_digest(transaction)
 
 
@@ -113,10 +113,9 @@ def sign_transaction(
     valid_until: int,
     operations: list[Operation],
 ) -> Verified[Transaction]:
-    """Sign a transaction. `nonce` is 16 bytes that the caller drew at random.
+    """Sign a transaction. `nonce` must be 16 random bytes.
 
-    Raises Refused (`codec.*`, `transaction.no_operations`) where a limit is passed, so that nothing is signed that
-    every node would refuse.
+    Raises Refused (`codec.*`, `transaction.no_operations`) if it exceeds a limit that nodes enforce.
     """
     if not operations:
         raise Refused("transaction.no_operations")
@@ -134,7 +133,7 @@ def sign_transaction(
 
 
 class Opened:
-    """A transaction whose bytes were bounded and decoded, and whose signature nobody has checked yet."""
+    """A decoded, size-checked transaction whose signature has not been verified yet."""
 
     __slots__ = ("id", "raw", "value")
 
@@ -145,7 +144,7 @@ class Opened:
 
     @property
     def claim(self) -> bytes:
-        """What is to be checked: a claim as `crypto.verify_claims` takes it (128 bytes)."""
+        """The 128-byte (key, id, signature) entry that `crypto.verify_claims` verifies."""
         return self.value.key + self.id + self.value.signature
 
 
@@ -169,9 +168,9 @@ def open_transaction(raw: bytes, chain_id: bytes) -> Opened:
 
 
 def verify_found(opened: Opened, good: bool) -> Verified[Transaction]:
-    """The verified transaction, where `good` is what `crypto.verify_claims` found of its claim, wherever it ran.
+    """Mark a transaction as verified, given the result `good` of `crypto.verify_claims`.
 
-    Raises Refused `transaction.bad_signature` where it is not.
+    Raises Refused `transaction.bad_signature` if `good` is false.
     """
     if not good:
         raise Refused("transaction.bad_signature")

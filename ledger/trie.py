@@ -1,11 +1,12 @@
-"""The state trie: 16-ary, bucketed; one pass per block over the sorted changes. Builds proofs.
+"""The 16-ary bucketed state trie. Applies a block's sorted changes in one pass, and builds proofs.
 
-The shape is that of `ledger.trie_proof`: a function of the set of keys, never of history. So the trie is nothing but a
-map from places to hashes (`ledger.trie_nodes`), and an update is told twice: as the nodes that it makes, for whoever
-keeps them, and as *moves*, what each place but the root's had and has now, for whoever wants to go back.
+The shape (see `ledger.trie_proof`) depends only on the set of keys, so the trie is a map from node positions to
+hashes (`ledger.trie_nodes`). An update reports both the new nodes, for storage, and *moves*: the old and new hash
+at each non-root position, for reading earlier versions.
 
-Pure: nodes come from a `NodeReader`, and go out in a `TrieUpdate`. Nodes are worked on as bytes, since most of a node
-does not change when one of its children does. The pass has a compiled twin (`ledger.compiled`), which changes with it.
+The code is pure: it reads from a `NodeReader` and returns a `TrieUpdate`. Nodes are edited as bytes, because most
+of a node is unchanged when one child changes. Keep the native implementation (`ledger.compiled`) in step with this
+one.
 """
 
 from __future__ import annotations
@@ -56,11 +57,11 @@ from consilium.ledger.trie_proof import (
 _GONE: Final = (b"", NOTHING)
 _SAME_KIND: Final = tuple(BYTES[kind << 4 | kind] for kind in (NOTHING, BUCKET, BRANCH))
 _SEARCHED_MIN: Final = 48
-"""From so many changes on, where a slot's changes end is searched rather than walked to."""
+"""Above this many changes, binary search finds the end of a slot's changes instead of a linear scan."""
 
 
 class TrieUpdate(NamedTuple):
-    """What a block's changes do. Nodes by place, None where none of that kind stands any more."""
+    """The result of applying a block's changes. Nodes are keyed by position, with None for a deleted node."""
 
     root: NodeRef | None
     root_hash: Digest
@@ -77,10 +78,9 @@ def root_hash_of(root: NodeRef | None) -> Digest:
 def apply(
     reader: NodeReader, root: NodeRef | None, changes: Iterable[tuple[bytes, bytes | None]]
 ) -> TrieUpdate:
-    """Apply a block's changes (key, value; None deletes) to the state under `root`.
+    """Apply a block's (key, value) changes to the state under `root`. A None value deletes the key.
 
-    A key appears once. Changes that change nothing make nothing. Raises ValueError when the caller breaks this,
-    InvariantBroken for a missing node.
+    No-op changes produce no nodes. Raises ValueError for a duplicate key, and InvariantBroken for a missing node.
     """
     hashed = [(key_hash(key), None if value is None else value_hash(value)) for key, value in changes]
     return apply_hashes(reader, root, hashed)
@@ -89,7 +89,7 @@ def apply(
 def apply_hashes(
     reader: NodeReader, root: NodeRef | None, changes: Iterable[tuple[bytes, bytes | None]]
 ) -> TrieUpdate:
-    """As `apply`, of (key hash, value hash or None), 32 bytes each, in any order."""
+    """Like `apply`, but takes (key hash, value hash or None) pairs of 32 bytes each, in any order."""
     ordered = sorted(changes, key=lambda change: change[0])
     return apply_sorted(reader, root, [key for key, _ in ordered], [value for _, value in ordered])
 
@@ -97,7 +97,7 @@ def apply_hashes(
 def apply_sorted(
     reader: NodeReader, root: NodeRef | None, keys: list[bytes], values: list[bytes | None]
 ) -> TrieUpdate:
-    """As `apply_hashes`, of ascending key hashes and their values' hashes."""
+    """Like `apply_hashes`, but takes ascending key hashes and their value hashes."""
     kind = NOTHING if root is None else BRANCH if root.branch else BUCKET
     after, branches, buckets, moves = _passed(reader, kind, keys, values)
     if after is not None:
@@ -108,7 +108,7 @@ def apply_sorted(
 def _passed(
     reader: NodeReader, kind: int, keys: list[bytes], values: list[bytes | None]
 ) -> tuple[Child | None, compiled.Nodes, compiled.Nodes, dict[bytes, bytes]]:
-    """What stands at the root, which was of this kind, None where nothing changed; then branches, buckets and moves."""
+    """Run the update pass. Return the new root (None if unchanged), and the changed branches, buckets and moves."""
     if compiled.loops is not None:
         with suppress(compiled.loops.Irregular):
             return compiled.loops.apply_sorted(reader, kind, keys, values)
@@ -121,9 +121,9 @@ def _passed(
 
 
 class _Pass:
-    """One recursive descent. Methods return the child after it, `_GONE`, or None where nothing changed.
+    """One recursive update of the trie. Methods return the new child, `_GONE`, or None if nothing changed.
 
-    This is the dearest loop of a block, so it works on the nodes' bytes, and spells out what could be calls.
+    This is the hottest loop of block execution, so it edits node bytes directly and inlines helper calls.
     """
 
     __slots__ = (
@@ -219,7 +219,7 @@ class _Pass:
         return branch_hash(node), BRANCH
 
     def pair(self, key: bytes, depth: int, index: int) -> Child | None:
-        """Apply one change to a bucket: most of all work is this. The general way is `bucket`."""
+        """Apply a single change to a bucket. This is the fast path of `bucket` for the most common case."""
         path, value = self.keys[index], self.values[index]
         node = self.read_bucket(key)
         at = node.find(path, PAIRS_AT)
@@ -228,7 +228,7 @@ class _Pass:
         if at < 0:
             at = place_in(node, path)
             node = b"".join((node[:at], path, value, node[at:]))
-        elif (at - PAIRS_AT) % PAIR_BYTES:  # the key's bytes stand across other hashes
+        elif (at - PAIRS_AT) % PAIR_BYTES:  # The match straddles two other hashes.
             return self.bucket(key, depth, index, index + 1)
         else:
             at += 32
@@ -257,7 +257,7 @@ class _Pass:
         )
 
     def grow(self, key: bytes, depth: int, low: int, high: int) -> Child | None:
-        """Apply the changes [low, high) where nothing stands. None when all of them delete."""
+        """Apply the changes [low, high) at an empty position. Return None if all of them are deletions."""
         pairs = [(self.keys[at], value) for at in range(low, high) if (value := self.values[at]) is not None]
         return self._build(key, pairs, depth) if pairs else None
 
@@ -316,12 +316,12 @@ class _Pass:
 
 
 def prove(reader: NodeReader, root: NodeRef | None, key: bytes) -> TrieProof:
-    """The proof of what the state under `root` holds for `key`, be it a value or nothing."""
+    """Build a proof of the presence or absence of `key` in the state under `root`."""
     return prove_hash(reader, root, key_hash(key))
 
 
 def prove_hash(reader: NodeReader, root: NodeRef | None, path: bytes) -> TrieProof:
-    """As `prove`, of a key's hash (32 bytes)."""
+    """Like `prove`, but takes the key's 32-byte hash."""
     steps: list[BranchStep] = []
     ref = root
     while ref is not None:

@@ -1,14 +1,14 @@
-"""The nodes of the state trie as bytes, and the places where they stand.
+"""The byte layout and positions of state trie nodes.
 
-A node is known by its place, its *key*: depth (u8), then the nibbles that lead to it, packed and padded with 0. What
-stands at a place is a *bucket* or a *branch*. Nodes begin with the tag that they are hashed under, so that what is
-hashed needs no joining:
+A node's *key* is its position: depth (u8), then the nibbles that lead to it, packed and padded with 0. Each
+node is a *bucket* or a *branch*. Nodes begin with the tag that they are hashed under, so that hashing
+needs no concatenation:
 
     bucket  tag, then sorted pairs: key hash (32), value hash (32)
     branch  tag, bitmap (u16, bit s = slot s present), the hashes of the present slots in order (32 each), and then,
             not hashed, which of the slots are branches (u16)
 
-    move    hash before (32), hash now (32), kind before << 4 | kind now (u8); 32 zero bytes where nothing stands
+    move    hash before (32), hash now (32), kind before << 4 | kind now (u8); 32 zero bytes if there is no node
 
 Numbers are big-endian.
 """
@@ -25,7 +25,7 @@ from consilium.ledger.trie_proof import BRANCH_TAG, BUCKET_KEYS_MAX, BUCKET_TAG,
 NOTHING: Final = 0
 BUCKET: Final = 1
 BRANCH: Final = 2
-"""Kinds: what may stand at a place."""
+"""The kinds of node at a position."""
 
 BUCKET_HEAD: Final = BUCKET_TAG.prefix
 BRANCH_HEAD: Final = BRANCH_TAG.prefix
@@ -37,7 +37,7 @@ FULL_BYTES: Final = PAIRS_AT + BUCKET_KEYS_MAX * PAIR_BYTES
 BITMAP_AT: Final = len(BRANCH_HEAD)
 HASHES_AT: Final = BITMAP_AT + 2
 BYTES: Final = tuple(bytes((byte,)) for byte in range(256))
-"""A byte by its number: quicker than making it."""
+"""A lookup table of single bytes, which is faster than constructing them."""
 DEPTHS: Final = BYTES[:65]
 HIGH_NIBBLES: Final = tuple(bytes((byte & 0xF0,)) for byte in range(256))
 
@@ -50,23 +50,23 @@ class NodeRef(NamedTuple):
 
 
 Child = tuple[bytes, int]
-"""What a place holds after an update: hash and kind."""
+"""The hash and kind of a node after an update."""
 
 
 class NodeReader(Protocol):
-    """Where nodes come from: a store, with a cache before it. Both raise InvariantBroken for what is not there."""
+    """A source of trie nodes, usually a cached store. Both methods raise InvariantBroken for a missing node."""
 
     def branch(self, key: bytes) -> bytes:
-        """The branch at a place."""
+        """Return the branch at a position."""
         ...
 
     def bucket(self, key: bytes) -> bytes:
-        """The bucket at a place."""
+        """Return the bucket at a position."""
         ...
 
 
 def node_key(depth: int, path: bytes) -> bytes:
-    """The place at this depth on a path: depth (u8), the first `depth` nibbles, packed and padded with 0."""
+    """Return the position at `depth` on a path: the depth (u8), then the first `depth` nibbles, zero-padded."""
     half = depth >> 1
     if depth & 1:
         return DEPTHS[depth] + path[:half] + HIGH_NIBBLES[path[half]]
@@ -74,7 +74,7 @@ def node_key(depth: int, path: bytes) -> bytes:
 
 
 def child_keys(key: bytes) -> list[bytes]:
-    """The 16 places below one."""
+    """Return the 16 child positions of a node."""
     label = DEPTHS[key[0] + 1]
     if key[0] & 1:
         return [label + key[1:-1] + BYTES[key[-1] | slot] for slot in range(16)]
@@ -82,13 +82,13 @@ def child_keys(key: bytes) -> list[bytes]:
 
 
 def parent_key(key: bytes) -> bytes:
-    """The place above one that is not the root's."""
+    """Return the parent position of a non-root node."""
     depth = key[0] - 1
     return DEPTHS[depth] + key[1:-1] + (HIGH_NIBBLES[key[-1]] if depth & 1 else b"")
 
 
 def slot_of(key: bytes) -> int:
-    """Which slot of its parent a place is."""
+    """Return a node's slot number within its parent."""
     return key[-1] >> 4 if key[0] & 1 else key[-1] & 15
 
 
@@ -101,7 +101,7 @@ def branch_of(children: Sequence[tuple[int, NodeRef]]) -> bytes:
 
 
 def children_of(node: bytes) -> list[tuple[int, NodeRef]]:
-    """The children of a branch, by ascending slot. Raises InvariantBroken for what is no branch."""
+    """Return a branch's children in slot order. Raises InvariantBroken if the node is not a branch."""
     bitmap, below = branch_head(node)
     slots = [slot for slot in range(16) if bitmap >> slot & 1]
     return [
@@ -111,8 +111,7 @@ def children_of(node: bytes) -> list[tuple[int, NodeRef]]:
 
 
 def child_hash(node: bytes, slot: int) -> bytes:
-    """The hash of the child in a slot of a branch; nothing where there is none. Raises InvariantBroken as
-    `branch_head`."""
+    """Return the hash in a branch's slot, or empty bytes. Raises InvariantBroken if the node is not a branch."""
     bitmap, _ = branch_head(node)
     bit = 1 << slot
     at = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
@@ -125,33 +124,33 @@ def branch_hash(node: bytes) -> bytes:
 
 
 def branch_head(node: bytes) -> tuple[int, int]:
-    """Bitmaps of a branch: the present slots, and those that are branches. Raises InvariantBroken for another thing."""
+    """Return a branch's bitmaps of present slots and of branch slots. Raises InvariantBroken if it is not a branch."""
     if len(node) > HASHES_AT:
         bitmap, below = node[BITMAP_AT] << 8 | node[BITMAP_AT + 1], node[-2] << 8 | node[-1]
         if len(node) == HASHES_AT + 2 + 32 * bitmap.bit_count() and not below & ~bitmap:
             return bitmap, below
-    raise InvariantBroken("a stored trie node is no branch")
+    raise InvariantBroken("a stored trie node is not a branch")
 
 
 def node_move(before: bytes | bytearray, now: bytes, kind_before: int, kind_now: int) -> bytes:
-    """A move: see the module. A hash is empty where nothing stands."""
+    """Encode a move, the old and new hash and kind at a position. An empty hash means no node."""
     return b"".join((before or NO_HASH, now or NO_HASH, BYTES[kind_before << 4 | kind_now]))
 
 
 def moved_from(move: bytes) -> NodeRef | None:
-    """What stood at a place before a move."""
+    """Return the node before a move."""
     kind = move[64] >> 4
     return None if kind == NOTHING else NodeRef(move[:32], kind == BRANCH)
 
 
 def moved_to(move: bytes) -> NodeRef | None:
-    """What stands at a place after a move."""
+    """Return the node after a move."""
     kind = move[64] & 15
     return None if kind == NOTHING else NodeRef(move[32:64], kind == BRANCH)
 
 
 def place_in(node: bytes, path: bytes) -> int:
-    """Where a key that a bucket has not would stand."""
+    """Return the offset at which a missing key would be inserted into a bucket."""
     low, high = 0, (len(node) - PAIRS_AT) // PAIR_BYTES
     while low < high:
         half = low + high >> 1

@@ -1,8 +1,7 @@
-"""Subtrees of the state trie on their own: built from their pairs, found below a root, joined again.
+"""Build, locate and join subtrees of the state trie, which snapshots transfer.
 
-A snapshot travels as subtrees. Each is named by its *prefix*, the nibbles that lead to it (one byte of 0 to 15 each,
-at most 64), and is fixed by its hash, whoever sends it. The layout of nodes is that of `ledger.trie`; a test holds
-the two together.
+A subtree is identified by its *prefix*, the nibbles that lead to it (one byte of 0 to 15 each, at most 64), and
+authenticated by its hash. The node layout matches `ledger.trie`, and a test checks this.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from consilium.ledger.trie_proof import BUCKET_KEYS_MAX, BUCKET_TAG, DEPTH_MAX
 _HEX: Final = b"0123456789abcdef" + bytes(240)
 
 Node = tuple[bytes, bytes]
-"""A branch's place and the branch, as `ledger.trie` has them. Buckets follow from the pairs."""
+"""A branch's position and bytes, as in `ledger.trie`. Buckets are derived from the pairs."""
 Pair = tuple[bytes, bytes]
 """A key's hash and its value's hash, 32 bytes each."""
 
@@ -74,7 +73,7 @@ def join(children: Sequence[tuple[int, NodeRef]], prefix: bytes) -> tuple[NodeRe
 
 
 def find(reader: NodeReader, root: NodeRef, prefix: bytes) -> NodeRef | None:
-    """What stands at a prefix below a root; None where nothing does, or a bucket stands above it.
+    """Return the node at a prefix, or None if there is none or a bucket is above it.
 
     Raises InvariantBroken for a missing branch.
     """

@@ -1,13 +1,12 @@
-"""What the state root commits to, and how a proof against it is checked. Cannot build a proof.
+"""The definition of the state root, and verification of state proofs. This module cannot build proofs.
 
-The state is a set of (key, value). Its tree is a function of that set alone: take the hashes of all keys,
-64 nibbles each; a subtree with at most `BUCKET_KEYS_MAX` keys is one *bucket*, a larger one is a *branch*
-on the next nibble, and an empty one is nothing. There is no path compression. docs/reference/state.md says it
-precisely enough to write another verifier from it; whoever changes a line here changes that page, and the
-network's format.
+The state is a set of (key, value) pairs, and the tree depends only on that set. Each key hash has 64 nibbles. A
+subtree with at most `BUCKET_KEYS_MAX` keys is one *bucket*, a larger one is a *branch* on the next nibble, and an
+empty one is omitted. There is no path compression. docs/reference/state.md specifies the format for independent
+verifiers. Any change here changes the network's format and must update that page.
 
-A bucket does not name its path: a root fixes every node below it, so a genuine root never holds a bucket in
-a wrong place, and the verifier refuses one whose keys do not lie under the path that it walked.
+A bucket does not store its path. The root commits to every node's position, and the verifier rejects a bucket whose
+keys are not under the path that it walked.
 """
 
 from __future__ import annotations
@@ -76,7 +75,7 @@ def verify_state(root_hash: bytes, key: bytes, value: bytes | None, proof: TrieP
 
 
 def verify_state_hashes(root_hash: bytes, path: bytes, value: bytes | None, proof: TrieProof) -> bool:
-    """As `verify_state`, of the hashes of key and value (32 bytes each)."""
+    """Like `verify_state`, but takes the 32-byte hashes of the key and value."""
     depth = len(proof.steps)
     running: bytes | None
     if proof.bucket:
@@ -99,7 +98,7 @@ def verify_state_hashes(root_hash: bytes, path: bytes, value: bytes | None, proo
 
 
 def _bucket_value(bucket: bytes, path: bytes, depth: int) -> bytes | bool | None:
-    """The value hash for `path`; None where the bucket has none, False where it is no bucket of this path."""
+    """Return the value hash for `path`, None if it is absent, or False if the bucket is invalid for this path."""
     if len(bucket) % PAIR_BYTES or depth > DEPTH_MAX or len(path) != DIGEST_BYTES:
         return False
     previous = b""

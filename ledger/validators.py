@@ -1,11 +1,11 @@
-"""The validator set: every threshold by name, and who is primary.
+"""The validator set, its quorum thresholds, and primary selection.
 
-With n validators, f = ⌊(n−1)/3⌋ may lie. A quorum is ⌈(n+f+1)/2⌉: any two quorums share an honest validator for every
-n ≥ 1 (2f+1 would not, where n ≠ 3f+1), and n−f honest validators always make one.
+Of n validators, f = ⌊(n−1)/3⌋ may be faulty. A quorum is ⌈(n+f+1)/2⌉, so any two quorums share an honest validator
+for every n ≥ 1 (2f+1 would not if n ≠ 3f+1), and the n−f honest validators always form one.
 
-The primary of a height follows from the parent's header alone. It stays for PRIMARY_HEIGHTS heights, so that a dead
-validator costs a timeout seldom; then it moves on, so that none can censor for long. A validator that lost its turn
-(a view change passed it by) is skipped once at the next moves, which `Header.lost` records as a bit mask.
+The parent's header determines the primary. It serves for PRIMARY_HEIGHTS heights, so that a dead validator rarely
+causes a timeout, and then rotates, so that none can censor for long. A validator that lost its turn in a view
+change is skipped once in the rotation. `Header.lost` records this as a bitmask.
 
 Source: Castro & Liskov 1999, §4 (quorums); docs/internals/consensus.md, "Primary".
 """
@@ -56,11 +56,11 @@ class ValidatorSet:
         self.f: int = (self.n - 1) // 3
         self.quorum: int = (self.n + self.f + 2) // 2  # ⌈(n+f+1)/2⌉ in whole numbers
         self.weak_quorum: int = self.f + 1
-        """At least one of so many is honest."""
+        """The smallest number of validators that must include an honest one."""
         self.hash: Digest = _SET_TAG.digest(codec.encode(_ValidatorList(list(ordered))))
 
     def index(self, key: bytes) -> int | None:
-        """The validator's place in the order of keys, or None."""
+        """Return the validator's index in key order, or None."""
         return self._index.get(key)
 
     def __contains__(self, key: object) -> bool:
@@ -86,7 +86,7 @@ def first_primary(validators: ValidatorSet, height: int, parent_primary: bytes, 
     """
     here = validators.index(parent_primary)
     if here is None:
-        # The parent's primary was removed: whoever follows its key in the order takes over.
+        # The parent's primary was removed, so the next key in order takes over.
         return sum(1 for key in validators.keys if key < parent_primary) % validators.n
     if height % PRIMARY_HEIGHTS:
         return here
@@ -108,9 +108,9 @@ def primary(
 def lost_after(
     validators: ValidatorSet, height: int, parent_primary: bytes, parent_lost: int, proposer: bytes
 ) -> int:
-    """The mask that the header at `height`, first proposed by `proposer`, must carry.
+    """Return the `lost` bitmask for the header at `height` that `proposer` first proposed.
 
-    Whoever was due before the proposer lost this turn; whoever was skipped by a move has served its wait.
+    Validators that were due before the proposer are marked. Those that the rotation skipped are cleared.
     """
     lost = parent_lost
     first = first_primary(validators, height, parent_primary, parent_lost)

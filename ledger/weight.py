@@ -1,13 +1,12 @@
-"""What executing costs: the weight of operations, and how much of it a transaction, a batch and a block may have.
+"""Execution cost (weight) of operations, and the limits per transaction, batch and block.
 
-A unit of weight is about a microsecond of one core, for all that a node does with an operation once its signature was
-checked: contract, state tree and store. It was measured once and is a rule of the protocol since: all nodes count the
-same, whatever their machines. The contracts give each operation a weight that follows from its name and the length of
-its body, so that it is known before anything is executed, and proposals can be held to it. What only state can tell
-(how many consents a reader has) is charged while the operation runs (`OperationContext.charge`).
+One unit is about a microsecond of one core, covering the contract, state trie and storage but not signature
+verification. The values were measured once and are now protocol constants, so all nodes count alike. An operation's
+static weight depends on its name and body length, so proposals can be checked before execution. State-dependent
+costs, such as a reader's number of consents, are charged during execution (`OperationContext.charge`).
 
-docs/internals/consensus.md, "The weight of a block", has the rules; docs/reference/contracts.md says how a
-contract gives weights.
+docs/internals/consensus.md, "The weight of a block", gives the rules. docs/reference/contracts.md explains how a
+contract sets weights.
 """
 
 from __future__ import annotations
@@ -19,36 +18,42 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation, Transaction, Verified
 
 TRANSACTION_WEIGHT_MAX: Final = 100_000
-"""Of its operations together, and with what state adds. A transaction beyond is refused."""
+"""The limit on a transaction's total weight, including state-dependent charges."""
 BATCH_WEIGHT_MAX: Final = 250_000
-"""A batch beyond is no batch: it is neither sealed nor kept, so it can spoil no proposal that names others."""
+"""The limit on a batch's weight. A heavier batch is never created or stored, so it cannot invalidate a proposal."""
 BLOCK_WEIGHT_MAX: Final = 1_000_000
-"""A block whose batches pass it is never prepared by an honest replica; what state makes it pass is postponed."""
+"""An honest replica never prepares a heavier block.
+
+Transactions that exceed it through state charges are postponed.
+"""
 NAME_BYTES: Final = 16
-"""Bodies are weighed by so many bytes: about one id that they name."""
+"""The unit in which bodies are weighed, about the size of one id."""
 
 Weigh: TypeAlias = Callable[[Operation], int]
 """The weight of an operation, from its name and its size."""
 
 
 class Weight(NamedTuple):
-    """Of one kind of operation: a fixed part, and one for each NAME_BYTES of its body."""
+    """The weight formula of an operation type: a fixed part, plus `each` per NAME_BYTES of its body."""
 
     fixed: int
     each: int
 
 
 def require_light(weight: int) -> None:
-    """Raises Refused `transaction.too_heavy` where a transaction has more than it may have."""
+    """Raise Refused `transaction.too_heavy` if the weight exceeds the transaction limit."""
     if weight > TRANSACTION_WEIGHT_MAX:
-        raise Refused("transaction.too_heavy", f"{weight}; the limit is {TRANSACTION_WEIGHT_MAX}")
+        raise Refused(
+            "transaction.too_heavy",
+            f"the transaction's weight is {weight}; the limit is {TRANSACTION_WEIGHT_MAX}",
+        )
 
 
 def transaction_weight(transaction: Transaction, weigh: Weigh) -> int:
-    """Of all its operations, before state adds anything."""
+    """Return a transaction's static weight, excluding state-dependent charges."""
     return sum(map(weigh, transaction.operations))
 
 
 def batch_weight(transactions: Iterable[Verified[Transaction]], weigh: Weigh) -> int:
-    """Of all transactions of a batch, before state adds anything."""
+    """Return a batch's static weight, excluding state-dependent charges."""
     return sum(transaction_weight(one.value, weigh) for one in transactions)

@@ -1,8 +1,8 @@
-"""`python -m consilium.node.app.healthcheck`: whether the node of this container answers, for who would restart it
-otherwise.
+"""Container liveness check: `python -m consilium.node.app.healthcheck`.
 
-Status 0: it does, be it behind, or without a quorum. It asks `/livez` at CONSILIUM_HEALTH_PORT, over HTTPS where the
-RPC has a certificate, which is not checked: this machine speaks to itself.
+It exits with status 0 if the node responds, even if it is lagging or has no quorum. It requests `/livez` at
+CONSILIUM_HEALTH_PORT, over HTTPS if the RPC server has a certificate. The certificate is not verified, because the
+connection is local.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ TIMEOUT_S: Final = 1.0
 
 
 def is_alive(port: int) -> bool:
-    """Whether a node answers at this port of this machine, by whatever address and scheme."""
+    """Return whether a node responds on this local port, over IPv4 or IPv6 and HTTP or HTTPS."""
     unchecked = ssl.create_default_context()
     unchecked.check_hostname = False
     unchecked.verify_mode = ssl.CERT_NONE

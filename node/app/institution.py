@@ -1,6 +1,7 @@
-"""What a node does for its institution and its patients, beside agreement: it keeps envelopes and shares, finds
-patients, opens summaries in emergencies, logs who reads the institution's own records, says what its staff is called,
-and passes on sealed letters.
+"""Build the services that a node runs for its institution, outside consensus.
+
+They cover envelope and key share custody, patient discovery, emergency summaries, the local read log, the staff
+directory and private data.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ from consilium.storage.chain import ChainStore
 
 
 class Institution:
-    """See the module. A node without a wallet has no summaries, and no records of its own."""
+    """The node's institution services. Without a wallet, a node has no emergency summaries or local reads."""
 
     def __init__(
         self,
@@ -158,15 +159,15 @@ class Institution:
             )
 
     def own_readings(self) -> dict[str, Any]:
-        """For `NodeApi.status`: how far the ledger has committed to the log of them."""
+        """Return the commit progress of the local read log, for `NodeApi.status`."""
         return {} if self._committer is None else self._committer.status()
 
     def letters_kept(self) -> dict[str, int]:
-        """For `NodeApi.status`: how many sealed letters the vault has, and their bytes."""
+        """Return the count and size of stored private data, for `NodeApi.status`."""
         return self._letters.totals._asdict()
 
     def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """What runs for as long as the node does, by name. Each may fail without the others."""
+        """Return the background tasks by name. Each can fail independently."""
         running = {
             **self.custody.parts(),
             "oversight": self.oversight.run,
@@ -178,7 +179,7 @@ class Institution:
         return running
 
     def _clear(self) -> None:
-        """Remove what is kept of erased patients beside envelopes and shares."""
+        """Remove erased patients' data from the stores other than the envelope and share vaults."""
         if self._summaries is not None:
             self._summaries.forget()
         self.patients.sweep()
@@ -193,8 +194,7 @@ class Institution:
 
 
 def letter_kinds(store: ChainStore) -> Sequence[LetterKind]:
-    """The letters that contracts name, as the network runs them; of one that is off, as this program knows it: what is
-    in state stays there."""
+    """Return the private data types of all contracts. Inactive contracts are included, because their state remains."""
     in_force = plugins.rulebook().at(store.state, store.tip.time_ms).contracts
     known = {one.name: one for one in (*plugins.contracts(), *in_force)}
     return [kind for one in known.values() for kind in one.letters]

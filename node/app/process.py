@@ -1,4 +1,4 @@
-"""A node in the foreground: from its configuration to the signal, or the end of standard input, that ends it."""
+"""Run a node as a foreground process until a signal or the end of standard input stops it."""
 
 from __future__ import annotations
 
@@ -26,12 +26,11 @@ _log = structlog.get_logger("consilium.node")
 
 
 def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[Mesh] = Mesh) -> None:
-    """Run a node until SIGTERM, Ctrl-C or, on demand, the end of standard input. It logs to standard error, and begins
-    its log anew and reads its configuration again at SIGHUP.
+    """Run a node until SIGTERM, Ctrl-C or, optionally, the end of standard input.
 
-    Once it was asked to end, or has ended by itself, the process is over within `signals.END_WITHIN_S`.
-
-    Raises Refused where it cannot start, InvariantBroken where it must not go on.
+    It logs to standard error. SIGHUP reopens the log and reloads the configuration. Once the node starts to stop,
+    the process exits within `signals.END_WITHIN_S`. Raises Refused if it cannot start, and InvariantBroken if it
+    must halt.
     """
     configure_logging(config.log.level, config.log.format)
     log_uncaught()
@@ -42,7 +41,7 @@ def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[M
         loop.set_default_executor(PartedThreads())
 
         def on_loop(what: Callable[[], object]) -> None:
-            with contextlib.suppress(RuntimeError):  # it is closed: the node has ended
+            with contextlib.suppress(RuntimeError):  # The loop is closed, so the node has stopped.
                 loop.call_soon_threadsafe(what)
 
         def end() -> None:

@@ -1,8 +1,7 @@
-"""From a peer's bytes to the right inbox: decode within bounds, verify off the event loop, hand on.
+"""Route peer messages: decode them within size limits, verify them off the event loop, and deliver them.
 
-Every message ends in one of four ways: it reaches its inbox, it is known already, it is answered, or it is the peer's
-fault. The mesh calls `handle` for one message at a time of each peer and lane, so waiting here holds back that peer and
-nobody else.
+Each message is delivered, ignored as a duplicate, answered, or reported as a peer fault. The mesh calls `handle`
+serially per peer and channel, so waiting here applies backpressure to that peer only.
 """
 
 from __future__ import annotations
@@ -37,26 +36,30 @@ from consilium.runtime.threads import checked
 
 FORGED_WEIGHT: Final = 50
 ATTACHED_PARTS: Final = 16
-"""A member that is no validator has one in so many parts of a validator's share of the pool."""
+"""A non-validator's mempool quota is a validator's quota divided by this."""
 SPENT_REST_SHARE: Final = 4.0
-"""After a batch that was checked for nothing, its bringer is not heard on this lane for so many times as long: nothing
-is at fault and nothing is kept, so neither score nor share would ever end it."""
+"""After verifying a batch with nothing left to execute, pause its sender's channel for this multiple of the time
+spent. Such a batch is not a fault and is not stored, so neither scoring nor quotas would limit it.
+"""
 SPENT_REST_S_MAX: Final = 0.25
 INLINE_PROPOSAL_BATCHES: Final = 64
-"""A proposal that names no more, and needs no justification, is checked where it arrives: one signature."""
+"""A proposal with at most this many batches and no justification is verified on the event loop."""
 INLINE_BATCH_BYTES: Final = 128 * 1024
-"""A batch up to this size is opened where it arrives, within a millisecond: most take less than a thread and back."""
+"""A batch up to this size is decoded on the event loop.
+
+That takes under a millisecond, usually less than a thread hop.
+"""
 
 
 def _is_light(message: Message) -> bool:
-    """Whether checking it takes one signature and little more: going to a thread and back would take longer."""
+    """Return whether the message needs only one signature check, which is faster than a thread hop."""
     if isinstance(message, PrePrepare):
         return message.justification is None and len(message.block.batches) <= INLINE_PROPOSAL_BATCHES
     return isinstance(message, Prepare | Commit)
 
 
 class Router:
-    """See the module."""
+    """Dispatches peer messages to the consensus inbox, the mempool and the synchroniser."""
 
     def __init__(
         self,
@@ -79,10 +82,12 @@ class Router:
         self._peers = peers
         self._read_throttle = read_throttle or ReadThrottle()
         self._checking: set[bytes] = set()
-        """Batches whose signatures are being checked, one of each peer at most. A proposal often names one, and the
-        copy that is then asked for comes before the first is through."""
+        """The batches being verified, at most one per peer.
+
+        A proposal often triggers a request for one of them, and the duplicate arrives before verification ends.
+        """
         self._passed_on: dict[bytes, int] = {}
-        """Of each validator, the height at which it passed on another's batch last."""
+        """The height at which each validator last forwarded another node's batch."""
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle one message. Raises PeerFault or Refused where the peer is at fault."""
@@ -92,7 +97,7 @@ class Router:
             case Kind.TIP:
                 tip = codec.decode(body, Tip, LIMITS[Kind.TIP])
                 self._synchroniser.hint(peer, tip.height)
-                if peer in self._executor.context.validators:  # others ask for what they lack
+                if peer in self._executor.context.validators:  # Non-validators request what they lack.
                     self._inbox.peer_at(peer, tip.height + 1)
             case Kind.BATCH:
                 await self._batch(peer, body)
@@ -103,7 +108,7 @@ class Router:
             case Kind.BLOCKS:
                 self._synchroniser.offer(peer, body)
             case _:
-                raise PeerFault(f"a message of kind {kind}", FORGED_WEIGHT)
+                raise PeerFault(f"unexpected message kind {kind}", FORGED_WEIGHT)
 
     async def _consensus(self, peer: bytes, body: bytes) -> None:
         message = decode_message(body)
@@ -119,7 +124,7 @@ class Router:
 
     async def _batch(self, peer: bytes, body: bytes) -> None:
         if self._mempool.holds(body):
-            return  # offered again: nothing of it is hashed again
+            return  # This is a duplicate, so skip hashing it.
         try:
             if len(body) <= INLINE_BATCH_BYTES:
                 batch, digest = open_batch(body, self._executor.context.chain_id)
@@ -132,19 +137,19 @@ class Router:
         passed_on = False
         if not self._mempool.is_wanted(digest):
             if self._mempool.was_decided(digest):
-                return  # it waited in its lane while this node caught up: to check it would keep the node behind
+                return  # It was queued during catch-up. Verifying it would keep the node behind.
             if batch.author != peer:
                 if self._mempool.was_wanted(digest):
-                    return  # an answer that comes when the height is decided
+                    return  # The response arrived after the height was decided.
                 if peer not in self._executor.context.validators:
-                    # No fault: one that was a validator until now, and lags, passes on what it holds all the same.
+                    # This is not a fault: a lagging former validator may still forward its batches.
                     await asyncio.sleep(SPENT_REST_S_MAX)
                     return
                 if not self._may_pass_on(peer):
                     return
                 passed_on = True
             elif not self._mempool.may_add(batch.author, len(body), self._parts_of(batch.author)):
-                return  # its author offers it again, once blocks have made room
+                return  # Its author resends it once blocks have freed space.
         began_s = asyncio.get_running_loop().time()
         self._checking.add(digest)
         try:
@@ -155,7 +160,7 @@ class Router:
             self._checking.discard(digest)
         if not self._mempool.is_wanted(digest):
             if is_spent(verified, self._executor.context.parent.time_ms, self._executor.seen):
-                # Two clients' hosts may seal the same; who seals what is decided again and again waits for it himself.
+                # Two nodes may batch the same transactions legitimately. Slow down a peer that keeps doing so.
                 taken_s = asyncio.get_running_loop().time() - began_s
                 if taken_s > 0:
                     await asyncio.sleep(min(taken_s * SPENT_REST_SHARE, SPENT_REST_S_MAX))
@@ -166,16 +171,16 @@ class Router:
                 return
         try:
             added = self._mempool.add_batch(verified, self._executor.context.height, first=passed_on)
-        except Refused as refusal:  # heavier than a batch may be: no honest node seals it, nor has it to give
+        except Refused as refusal:  # The batch exceeds the weight limit, which no honest node allows.
             raise PeerFault(str(refusal), FORGED_WEIGHT) from None
         if added:
             self._driver.batch_arrived()
 
     def _may_pass_on(self, peer: bytes) -> bool:
-        """A validator shows what others sealed before it complains that it is not proposed: one batch now and then.
+        """Rate-limit the batches that a validator forwards before it alleges censorship.
 
-        What is shown is proposed before all else, and finds room: an author that keeps its own share here full could
-        have this node deposed for what it then never holds, or holds behind hundreds.
+        A forwarded batch is proposed first and always gets space. Otherwise an author could keep its quota here
+        full and have this node deposed for a batch that it never stored or had queued behind hundreds.
         """
         height = self._executor.context.height
         last = self._passed_on.get(peer)
@@ -187,13 +192,13 @@ class Router:
         return True
 
     def _parts_of(self, author: bytes) -> int:
-        """Observers and candidates are members too, and have something to submit: in a smaller share of the pool."""
+        """Return the divisor of an author's mempool quota. Observers and candidates get a smaller share."""
         return 1 if author in self._executor.context.validators else ATTACHED_PARTS
 
     async def _serve_batches(self, peer: bytes, body: bytes) -> None:
         for digest in dict.fromkeys(codec.decode(body, BatchRequest, LIMITS[Kind.BATCH_REQUEST]).digests):
             batch = self._mempool.batch(digest)
-            # Who is one block behind may lack a batch that is committed here already.
+            # A peer that is one block behind may lack a batch that is already committed here.
             raw = (
                 batch.raw
                 if batch is not None

@@ -1,4 +1,4 @@
-"""What a node opens from disk before it runs: genesis, keys, stores, and the objects that live directly on them."""
+"""Open a node's genesis file, keys and stores, and build the objects that depend directly on them."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ PASSPHRASE_VARIABLE: Final = INSTITUTION_VARIABLE
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """What is opened from disk, in a thread, before the loop's objects are built."""
+    """The resources that a thread opens from disk before the event loop's objects are built."""
 
     genesis: Genesis
     clock: NodeClock
     test_clock: ForwardClock | None
-    """A test network's; None everywhere else."""
+    """The adjustable clock of a test network, or None."""
     key: SigningKey
     token: str
     wallet: InstitutionWallet | None
@@ -54,7 +54,7 @@ class Parts:
     executor: Executor
     promise: Promise | None
     promised: list[VerifiedBatch]
-    """The batches of the promise's proposals."""
+    """The batches of the proposals in the vote log."""
     vault_disk: IsolatedStore
     shares_disk: IsolatedStore
     custody: CustodyStores
@@ -63,13 +63,13 @@ class Parts:
 def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts:
     """Open a node's files; `stack` closes them. Raises Refused `config.*`, `store.*`, `promise.*`, `wallet.*`,
     `clock.*`, `classification.bad_table`."""
-    table_of(config)  # a mistake in it is told now, and not when the next patient's file comes
+    table_of(config)  # Report a mistake in the table now, rather than during the next import.
     genesis = read_genesis(config)
     node_key.finish(config)
     key = load_node_key(config.key_path)
     wallet = InstitutionWallet.of(config) if config.custodian.wallet_file else None
     stores = open_them(config, promise_owner(genesis.chain_id, key.public), stack)
-    # After the stores: they tell a wrong genesis file as what it is.
+    # Open the stores first, because they give the clearest error for a wrong genesis file.
     test_clock = node_clock(config, genesis.chain_id)
     vault_disk, shares_disk = IsolatedStore(stores.vault), IsolatedStore(stores.shares, has_copies=False)
     clock = NodeClock(test_clock or wall_ms)
@@ -102,10 +102,10 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts
 
 
 def make_mempool(config: Config, parts: Parts) -> Mempool:
-    """A pool with the batches of promised proposals at hand: whoever missed them will ask this node."""
+    """Create the mempool, preloaded with the vote log's batches, which peers may request."""
     section = config.mempool
     limits = MempoolLimits(section.transactions_max, section.bytes_max)
-    # Unique per start: equal contents sealed again must make another batch.
+    # Start at a unique sequence number, so that rebatching the same transactions gives a new digest.
     first = wall_ns() // 1_000
     pool = Mempool(parts.key, parts.genesis.chain_id, limits, first, parts.executor.weigh)
     refill(pool, parts.executor, parts.promise, parts.promised)
@@ -113,7 +113,7 @@ def make_mempool(config: Config, parts: Parts) -> Mempool:
 
 
 def make_replica(config: Config, parts: Parts) -> Replica:
-    """The machine, where the chain ends and the promise was made."""
+    """Create the consensus replica from the chain tip and the vote log."""
     section = config.consensus
     return Replica(
         parts.key if config.node.role == "validator" else None,
@@ -125,7 +125,7 @@ def make_replica(config: Config, parts: Parts) -> Replica:
             clock_bound_ms=section.clock_skew_max_ms,
             proposal_age_max_ms=section.clock_skew_max_ms + section.view_timeout_max_ms,
         ),
-        # Until the other validators have shown what they heard (agreement/restart.py).
+        # Abstain until the restart check completes (consensus/restart.py).
         abstain_below=NEVER,
     )
 
@@ -133,7 +133,9 @@ def make_replica(config: Config, parts: Parts) -> Replica:
 def refill(
     pool: Mempool, executor: Executor, promise: Promise | None, promised: Sequence[VerifiedBatch]
 ) -> None:
-    """Put the batches of the promised proposals at hand in a new pool: whoever missed them will ask this node."""
+    """Load the batches of the vote log's proposals into a new mempool, because peers that missed them will ask for
+    them.
+    """
     context = executor.context
     if promise is None or promise.height < context.height:
         return

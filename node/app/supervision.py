@@ -1,7 +1,8 @@
-"""What works beside agreement: it may fail, is said in the status, and starts again; the node goes on.
+"""Supervise tasks outside consensus: report their failures in the status and restart them while the node keeps
+running.
 
-The tasks that agreement is made of end the node when they end: a validator that goes on after it contradicted itself is
-worse than one that is gone. Whatever else a node does for its institution is kept away from them.
+If a consensus task fails, the node stops, because an inconsistent validator is worse than an absent one. All other
+tasks are isolated from consensus.
 """
 
 from __future__ import annotations
@@ -20,17 +21,20 @@ from consilium.runtime.retry import RESTART
 from consilium.runtime.threads import own_threads
 
 WELL_AFTER_S: Final = 30.0
-"""What ran for so long since it failed works again."""
+"""A restarted task counts as recovered after running this long."""
 PASSES_AFTER_S: Final = 300.0
-"""Calls that failed are told of for so long."""
+"""How long a failed call stays in the status."""
 REASON_CHARS_MAX: Final = 500
 
 _log = structlog.get_logger("consilium.node")
 
 
 class _Failure:
-    """Of one part: `times` since it last worked. What is `passing` is no part that runs, but calls, some of which may
-    work: it counts for a while."""
+    """The failure record of one component.
+
+    `times` counts failures since it last worked. A `passing` record tracks failed calls rather than a task, and
+    expires.
+    """
 
     def __init__(self, passing: bool) -> None:
         self.passing = passing
@@ -40,14 +44,14 @@ class _Failure:
 
 
 class Supervisor:
-    """See the module."""
+    """Restarts failed background tasks and tracks their failures."""
 
     def __init__(self) -> None:
         self._failures: dict[str, _Failure] = {}
         self._throttle = LogThrottle()
 
     def status(self) -> list[dict[str, Any]]:
-        """For `NodeApi.status`: which parts beside agreement do not work, why, and for how long."""
+        """Return the failing components with their reason and duration, for `NodeApi.status`."""
         now_s = monotonic_s()
         return [
             {"part": part, "reason": one.reason, "times": one.times, "for_s": int(now_s - one.since_s)}
@@ -61,8 +65,10 @@ class Supervisor:
     async def keep(
         self, part: str, run: Callable[[], Awaitable[None]], *, halts: bool = False, ends: bool = False
     ) -> None:
-        """Run a part until cancelled, again and again. With `halts`, a contradiction that it finds ends the node; with
-        `ends`, it may be through by itself."""
+        """Run a task until cancelled, restarting it after failures.
+
+        With `halts`, an inconsistency stops the node. With `ends`, the task may finish normally.
+        """
         failures = 0
         with own_threads(part):
             while True:
@@ -72,7 +78,7 @@ class Supervisor:
                     await run()
                     if ends:
                         return
-                    raise InvariantBroken(f"the {part} ended by itself")
+                    raise InvariantBroken(f"the {part} stopped unexpectedly")
                 except Exception as error:  # noqa: BLE001 - the border that keeps it from agreement; it is logged and said
                     found = sole_error(error)
                     if halts and isinstance(found, InvariantBroken) and is_contradiction(found):
@@ -86,8 +92,10 @@ class Supervisor:
 
     @contextlib.contextmanager
     def apart(self, part: str, passes: tuple[type[Exception], ...] = ()) -> Iterator[None]:
-        """Around what agreement calls and does not need: it may fail, and nothing comes of it but a word. What `passes`
-        is meant for the caller."""
+        """Isolate an optional call from consensus by logging its errors.
+
+        Exceptions in `passes` propagate to the caller.
+        """
         try:
             yield
         except passes:
@@ -96,7 +104,7 @@ class Supervisor:
             self.failed(part, error)
 
     def failed(self, part: str, error: BaseException, again_s: float | None = None) -> None:
-        """A part does not work, and starts again in so long; or a call has failed. Said once, then seldom."""
+        """Record a failed task that restarts in `again_s`, or a failed call. Logging is rate-limited."""
         failure = self._failures.setdefault(part, _Failure(passing=again_s is None))
         failure.times += 1
         failure.last_s = monotonic_s()
@@ -111,13 +119,13 @@ class Supervisor:
             )
 
     def works(self, part: str) -> None:
-        """It works, or does so again."""
+        """Mark a component as healthy."""
         if self._failures.pop(part, None) is not None:
             _log.info("node.part_recovered", part=part)
 
 
 def is_contradiction(broken: InvariantBroken) -> bool:
-    """Whether it says that what is kept is wrong. A disk that cannot be read just now says nothing about it."""
+    """Return whether the error means that stored data is wrong, as opposed to temporarily unreadable."""
     return not broken.code.startswith("store.") or broken.code == "store.corrupt"
 
 

@@ -1,8 +1,8 @@
-"""Builds every object of a node, once, and runs them together: the only place that knows everybody. What the node does
-for its institution is put together in `institution`.
+"""The node's composition root, which builds all objects and runs their tasks. `institution` builds the institution
+services.
 
-A node is a handful of tasks. When one dies that agreement is made of, the node dies, with the reason: a validator that
-goes on after it contradicted itself is worse than one that is gone. All others are kept running by the supervisor.
+If a consensus task fails, the node halts with the reason, because an inconsistent validator is worse than an absent
+one. The supervisor restarts all other tasks.
 """
 
 from __future__ import annotations
@@ -90,13 +90,19 @@ from consilium.runtime.threads import AGREEMENT, own_threads
 
 TICK_S: Final = 1.0
 NAMES_EVERY_S: Final = 3_600.0
-"""Votes are heard of at once; those in a snapshot are found by reading the whole state."""
+"""The interval between state scans for member names.
+
+Live votes are seen immediately, but those in a snapshot need a scan.
+"""
 LAG_SAMPLE_S: Final = 0.25
 RECONNECT_MAX_S: Final = 1.0
-"""Peers that come back are dialled again soon: commits resume as fast as the quorum does. A dial that meets silence
-sends its last packet 3 s after the first (RFC 6298) and ends after 5; the next one follows within 3 s in all."""
+"""The maximum reconnect backoff, kept short so that commits resume as soon as a quorum is back.
+
+An unanswered dial sends its last packet after 3 s (RFC 6298) and times out after 5 s, so the next attempt follows
+within 3 s.
+"""
 MEANT_FOR_PEERS: Final = (PeerFault, Refused, InvariantBroken)
-"""What the handler of a message raises for the mesh, or for the node."""
+"""The exceptions that a message handler passes on to the mesh or the node."""
 
 _log = structlog.get_logger("consilium.node")
 
@@ -108,11 +114,10 @@ async def run_node(
     mesh: type[Mesh] = Mesh,
     reloads: Reloads | None = None,
 ) -> None:
-    """Run a node until `stop` is set, on the stores that `stores` opens, speaking through `mesh`. Once it has fetched a
-    snapshot it starts again on that, in the same process and at the same ports; so it does once it has another key.
-    `reloads` says when to read the configuration again.
+    """Run a node until `stop` is set, using the stores that `stores` opens and the transport `mesh`.
 
-    Raises Refused where it cannot start, InvariantBroken where it must not go on.
+    After fetching a snapshot or switching keys, the node restarts in the same process on the same ports. `reloads`
+    signals configuration reloads. Raises Refused if it cannot start, and InvariantBroken if it must halt.
     """
     while True:
         with ExitStack() as stack:
@@ -126,22 +131,22 @@ async def run_node(
 
 
 class _Part(Protocol):
-    """What runs for as long as the node does."""
+    """A background task that runs for the node's lifetime."""
 
     async def run(self) -> None: ...
 
 
 async def _for_agreement(run: Callable[[], Awaitable[None]]) -> None:
-    """Run what agreement is made of, in threads that nobody else takes."""
+    """Run a consensus task with its dedicated thread pool."""
     with own_threads(AGREEMENT):
         await run()
 
 
 class _Node:
-    """All objects of one node, built in the order in which they need each other, and the tasks that they run as.
+    """All objects and tasks of one node, built in dependency order.
 
-    What comes from below, a message or a block, those above hear of by way of `_receive` and `_committed`. Nothing
-    comes before `run`, and then all of them are there.
+    `_receive` and `_committed` dispatch messages and blocks to higher layers. Neither is called before `run`, when
+    all objects exist.
     """
 
     def __init__(self, config: Config, parts: Parts, mesh: type[Mesh], reloads: Reloads | None) -> None:
@@ -177,7 +182,7 @@ class _Node:
         self._build_rpc()
 
     def _build_agreement(self) -> None:
-        """From peers' messages to committed blocks."""
+        """Build the path from peer messages to committed blocks."""
         config, parts, executor = self._config, self._parts, self._parts.executor
         self._mempool = make_mempool(config, parts)
         self._replica = make_replica(config, parts)
@@ -237,7 +242,7 @@ class _Node:
         )
 
     def _build_submissions(self) -> None:
-        """Clients' transactions, and this node's own: what a validator has to say of itself and of others."""
+        """Build transaction submission for clients and for the node's own operations."""
         parts, executor = self._parts, self._parts.executor
         key, store = parts.key.public, executor.store
         validates = self._config.node.role == "validator"
@@ -287,7 +292,7 @@ class _Node:
                 )
 
     def _build_joining(self) -> None:
-        """The way into the network: for those whom this node invited, and for itself."""
+        """Build invitation handling, both as inviter and as invitee."""
         parts, executor = self._parts, self._parts.executor
         self._reception = Reception(
             config=self._config,
@@ -307,7 +312,7 @@ class _Node:
         self._standing.look()
 
     def _whether_apart(self) -> dict[str, Any]:
-        """Why this node does not vote, if so: on its way in, it knows best from whoever invited it."""
+        """Return why this node does not vote, if it does not. A joining node prefers the status from its inviter."""
         standing = self._standing
         if self._twin_watch.told:
             return {"removed": False, "doubled": True, "reason": self._twin_watch.told}
@@ -316,7 +321,7 @@ class _Node:
         return {"removed": standing.is_removed, "doubled": False, "reason": reason}
 
     def _build_stores(self) -> None:
-        """What is kept: for patients, for newcomers, and on the disk."""
+        """Build the institution services, the snapshot service and storage maintenance."""
         config, parts, executor = self._config, self._parts, self._parts.executor
         store = executor.store
         self._institution = Institution(
@@ -349,7 +354,7 @@ class _Node:
         )
 
     def _build_rpc(self) -> None:
-        """What programs, people and monitors are answered."""
+        """Build the RPC server, the status report and the metrics."""
         config, parts, store = self._config, self._parts, self._parts.executor.store
         self._ending = EndingWatch(
             lambda: self._config,
@@ -469,20 +474,20 @@ class _Node:
 
     @property
     def another_key_from(self) -> int | None:
-        """From which height on the ledger has the coming key in the place of this node's."""
+        """The height from which the ledger replaces this node's key with its pending key."""
         return self._key_watch.due_height
 
     async def _answer_sealed(self, sealed: bytes) -> bytes | None:
-        """A sealed call to the institution that runs this node."""
+        """Answer an encrypted call to this node's institution."""
         return None if self._sealed_answers is None else await self._sealed_answers.answer(sealed)
 
     def _rules(self) -> Registry:
-        """Those that the network runs now."""
+        """Return the currently active contracts."""
         store = self._parts.executor.store
         return plugins.rulebook().at(store.state, store.tip.time_ms)
 
     def _vault_room(self) -> int:
-        """What the vault has room for. An object store is not asked: it has its own limits."""
+        """Return the vault's free space. An object store counts as unlimited, because it enforces its own limits."""
         free = shutil.disk_usage(self._config.data_dir).free
         return sys.maxsize if self._custody.vault.remote else free
 
@@ -527,7 +532,7 @@ class _Node:
         tasks = [
             *restarts,
             *(asyncio.create_task(_for_agreement(run), name=name) for name, run in agreement.items()),
-            # It reads the chain's store for damage, and that is agreement's own.
+            # It scans the chain store for corruption, which must halt consensus.
             asyncio.create_task(keep("housekeeper", self._housekeeper.run, halts=True)),
             *(asyncio.create_task(keep(part, run)) for part, run in self._beside().items()),
             asyncio.create_task(stop.wait(), name="stop"),
@@ -539,7 +544,7 @@ class _Node:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-        # In the order of the list: whoever waits for the driver learns only that it has ended, not why.
+        # Check in list order, because tasks that wait on the driver do not know why it ended.
         for task in tasks:
             if not task.cancelled() and (failed := task.exception()) is not None:
                 error = sole_error(failed)
@@ -548,10 +553,10 @@ class _Node:
                 _log.critical("node.halted", reason=str(error), height=self._parts.executor.store.tip.height)
                 raise error
         if not stop.is_set() and all(one.cancelled() for one in restarts):
-            raise InvariantBroken("a task of the node ended by itself")
+            raise InvariantBroken("a task of the node stopped unexpectedly")
 
     def _beside(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """What runs beside agreement, and may fail."""
+        """Return the supervised tasks that run outside consensus."""
         parts: dict[str, _Part | None] = {
             "institution's wallet": self._parts.wallet,
             "list of what ends": self._ending,
@@ -574,7 +579,7 @@ class _Node:
         return beside
 
     async def _read_names(self) -> None:
-        """Those of members whom this node's files do not name."""
+        """Periodically read from state the names of members that are not in the configuration."""
         while True:
             self._know_names(await self._voted_names())
             await asyncio.sleep(NAMES_EVERY_S)
@@ -584,24 +589,24 @@ class _Node:
         known = await asyncio.to_thread(members, executor, self._config.p2p.peers)
         others = known.keys() - {self._parts.key.public}
         if all(self._names.get(key) for key in others):
-            return {}  # as in most networks: the whole state is read for nobody's sake
+            return {}  # This is the usual case, and avoids scanning the whole state.
         return dict(await search(executor.store, lambda rows: voted_ever(rows).items()))
 
     def _know_names(self, voted: Mapping[bytes, str] | None = None) -> None:
-        """What nodes are called, by the keys that they have by now too. The operator's word goes before a vote's."""
+        """Update node names, following key rotations. Configured names take precedence over names from votes."""
         state = self._parts.executor.store.state
         self._names.update({key: name for key, name in (voted or {}).items() if not self._names.get(key)})
         self._names.update({newest_key(state, key): name for key, name in self._names.items()})
         know({**self._names, self._parts.key.public: self._config.node.name})
 
     async def _reload(self, fresh: Config) -> None:
-        """Another configuration, of which a running node takes what `reloading.NODE` names."""
+        """Apply the reloadable settings (`reloading.NODE`) of a new configuration."""
         self._config = msgspec.structs.replace(self._config, rpc=fresh.rpc)
         self._take_peers(fresh)
         await self._rpc.take(fresh.rpc)
 
     def _take_peers(self, fresh: Config) -> None:
-        """Where other nodes are, and what they are called."""
+        """Apply the peer addresses and names of a new configuration."""
         p2p = msgspec.structs.replace(self._config.p2p, peers=fresh.p2p.peers)
         self._config = msgspec.structs.replace(self._config, p2p=p2p)
         self._names.update({bytes(one.key): one.name for one in fresh.p2p.peers})
@@ -614,15 +619,15 @@ class _Node:
         self._mesh.set_members(self._parting.admitted(known, executor.store.state, self._loop.time()))
 
     async def _read_peers(self) -> Config:
-        """Take the addresses that were added to this node's files."""
+        """Reload the peer addresses from the configuration file."""
         fresh = await asyncio.to_thread(load_config, self._config.folder / CONFIG_FILE)
         self._take_peers(fresh)
         return fresh
 
-    # What comes from below, and the time
+    # Incoming messages, commits and time
 
     async def _receive(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A message, from the mesh. Raises PeerFault or Refused where the peer is at fault."""
+        """Dispatch a message from the mesh. Raises PeerFault or Refused if the peer is at fault."""
         if kind in FRESHNESS_KINDS:
             await self._freshness.handle(peer, kind, body)
         elif kind in RESTART_KINDS:
@@ -649,7 +654,7 @@ class _Node:
                 await self._router.handle(peer, kind, body)
 
     def _break(self, broken: InvariantBroken) -> None:
-        """What was asked for met a fault."""
+        """Handle a fault raised while serving a request. Only an inconsistency halts the node."""
         if not is_contradiction(broken):
             self._supervisor.failed("reading of the chain", broken)
         elif not self._broken.done():
@@ -666,7 +671,7 @@ class _Node:
         return Now(int(self._loop.time() * 1000), self._clock())
 
     def _committed(self, commit: Commit) -> None:
-        """A block, from the driver."""
+        """Notify the node's components of a committed block."""
         apart = partial(self._supervisor.apart, passes=(InvariantBroken,))
         with apart("waiting for commits"):
             self._submissions.committed(commit)

@@ -1,1 +1,1 @@
-"""Consensus performed: votes, batches and blocks, from the network to the disk and back."""
+"""The host side of consensus, which connects the state machine to the network, the mempool and the disk."""

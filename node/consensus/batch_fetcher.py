@@ -1,9 +1,8 @@
-"""Getting the batches of a proposal: asked of whoever should have them, one peer after the other, until all are here.
+"""Fetch a proposal's missing batches by asking likely holders in turn.
 
-One proposal at a time: the machine asks for another one only when it has given up the one before, or when another is
-decided. A proposal that passes the limits of a block is given up as soon as that shows, so that no primary makes this
-node hold more than a block and one batch. It is then never voted for; should it be decided all the same, it comes by
-catch-up.
+Only one proposal is fetched at a time. A proposal that exceeds the block limits is abandoned as soon as that is
+known, so a primary cannot make this node hold more than one block plus one batch. The node never votes for it, and
+gets it through catch-up if it is decided anyway.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from consilium.node.peers.messages import BatchRequest, Kind
 from consilium.p2p.frame import Lane
 
 BATCH_RETRY_S: Final = 0.3
-"""So long a peer has to answer before the next one is asked."""
+"""How long to wait for a peer before asking the next."""
 
 _log = structlog.get_logger("consilium.driver")
 
 
 class BatchFetcher:
-    """See the module. `held` is told the hash of a block once all its batches are in the pool."""
+    """Fetches a block's batches, and calls `held` with the block hash once all are in the mempool."""
 
     def __init__(self, mempool: Mempool, outlet: Outlet, held: Callable[[bytes], None]) -> None:
         self._mempool = mempool
@@ -39,7 +38,7 @@ class BatchFetcher:
         self._retry: asyncio.TimerHandle | None = None
 
     def start(self, wanted: HoldBatches) -> None:
-        """Get the batches of this block, in place of those of any other."""
+        """Start fetching this block's batches, replacing any previous request."""
         self.clear()
         self._wanted = wanted
         self._ask()
@@ -49,7 +48,7 @@ class BatchFetcher:
         self._look()
 
     def clear(self) -> None:
-        """The height was decided, or the node ends: nothing is waited for."""
+        """Stop fetching, because the height was decided or the node is stopping."""
         self._wanted = None
         if self._retry is not None:
             self._retry.cancel()
@@ -74,7 +73,7 @@ class BatchFetcher:
         self._retry = asyncio.get_running_loop().call_later(BATCH_RETRY_S, self._ask)
 
     def _look(self) -> list[bytes]:
-        """What is still missing. Ends the search where nothing is, or where the block is too large."""
+        """Return the missing batches. Stop fetching if there are none or the block is too large."""
         wanted = self._wanted
         if wanted is None:
             return []

@@ -1,13 +1,12 @@
-"""How much a block should hold here: as much as is committed in good time.
+"""Adapt the number of transactions per block to this machine's commit speed.
 
-Blocks follow one another: while one is executed and written, nothing is decided, and whoever is done first starts the
-timer of the next height. A block that takes this machine longer than that patience makes the others change the view,
-however honest everybody is. So a primary proposes what it can itself commit within `TARGET_S`, from how long its last
-blocks took. Large blocks save little beyond that: votes and syncs are a few milliseconds for each.
+No block is decided while the previous one is being executed and written. If that takes longer than the view
+timeout, faster nodes start a needless view change. A primary therefore proposes what it can commit within
+`TARGET_S`, based on recent blocks. Larger blocks gain little, because votes and syncs cost only a few milliseconds
+per block.
 
-It counts transactions, and so rules blocks of light ones: of heavy ones their weight leaves room for few
-(`mempool.packing`). After a block of heavy ones the next are smaller than they need be, until some dozen have said what
-light ones cost.
+The target counts transactions, so it limits blocks of light ones; weight limits the heavy ones (`mempool.packing`).
+After heavy transactions, blocks are smaller than necessary until the estimate recovers.
 """
 
 from __future__ import annotations
@@ -17,22 +16,22 @@ from typing import Final
 from consilium.ledger.block import BLOCK_TRANSACTIONS_MAX
 
 TARGET_S: Final = 0.2
-"""A third of the default patience with a primary."""
+"""A third of the default view timeout."""
 TRANSACTIONS_MIN: Final = 128
 COUNTS_FROM: Final = 32
-"""Blocks with fewer transactions say little about what one costs."""
+"""Blocks with fewer transactions are too noisy for the cost estimate."""
 MEMORY: Final = 4
-"""The last so many blocks weigh most."""
+"""The smoothing window of the cost estimate, in blocks."""
 
 
 class BlockSizeTarget:
-    """See the module."""
+    """A moving estimate of how many transactions a block should contain."""
 
     def __init__(self) -> None:
         self._each_s: float | None = None
 
     def committed(self, transactions: int, seconds: float) -> None:
-        """A block with so many transactions took so long to execute and write."""
+        """Record the time taken to execute and write a block."""
         if transactions < COUNTS_FROM:
             return
         each_s = seconds / transactions

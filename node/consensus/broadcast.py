@@ -1,8 +1,8 @@
-"""Who is told what: votes and batches go to validators alone; everybody else is told how far the chain is, and asks.
+"""Send votes and batches to validators only. Other nodes receive height announcements and fetch the blocks.
 
-A vote or a batch that is sent to an observer costs a validator as much as one that is sent to a validator, and tells it
-nothing that the decided block will not. So what an observer costs does not grow with what is said on the way to a
-decision; and blocks it may have from other observers as well.
+Sending votes to an observer costs as much as sending them to a validator, and the decided block makes them
+redundant. This keeps an observer's cost independent of consensus traffic, and observers can fetch blocks from each
+other.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 
 ANNOUNCE_S: Final = 0.05
-"""Observers hear of new heights so often at most: of several at once, where they come faster."""
+"""The minimum interval between height announcements to observers."""
 
 
 class Broadcasts:
-    """The driver's outlet onto a mesh. Lives on one loop."""
+    """The driver's outgoing interface to the mesh. Use it from one event loop."""
 
     def __init__(self, mesh: Outlet, executor: Executor) -> None:
         self._mesh = mesh
@@ -28,11 +28,11 @@ class Broadcasts:
         self._announcing: asyncio.TimerHandle | None = None
 
     def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane = Lane.BULK) -> bool:
-        """As `Mesh.send`."""
+        """Forward to `Mesh.send`."""
         return self._mesh.send(peer_key, kind, body, lane)
 
     def connected(self) -> frozenset[bytes]:
-        """As `Mesh.connected`."""
+        """Forward to `Mesh.connected`."""
         return self._mesh.connected()
 
     def broadcast(self, kind: int, body: bytes, lane: Lane) -> int:
@@ -40,23 +40,23 @@ class Broadcasts:
         return sum(self._mesh.send(key, kind, body, lane) for key in self.voters())
 
     def say_tip(self) -> None:
-        """Tell everybody how far the chain is."""
+        """Announce the chain tip to all peers."""
         self._mesh.broadcast(Kind.TIP, self._executor.encoded_tip(), Lane.VOTES)
 
     def committed(self) -> None:
-        """The chain has grown: tell those who do not vote, soon."""
+        """Schedule an announcement of the new tip to non-voting peers."""
         if self._announcing is None:
             self._announcing = asyncio.get_running_loop().call_later(ANNOUNCE_S, self._announce)
 
     def _announce(self) -> None:
         self._announcing = None
         voting, body = self.voters(), self._executor.encoded_tip()
-        for key in sorted(self._mesh.connected()):  # a run can be repeated: no order of a set
+        for key in sorted(self._mesh.connected()):  # Sort, so that runs are reproducible.
             if key not in voting:
                 self._mesh.send(key, Kind.TIP, body, Lane.VOTES)
 
     def voters(self) -> dict[bytes, None]:
-        """Who votes at this height or the next, as far as that is known."""
+        """Return the known validators of this height and the next."""
         now = self._executor.context
         following = self._executor.validators_at(now.height + 1)
         return dict.fromkeys((*now.validators.keys, *(following.keys if following is not None else ())))

@@ -1,10 +1,8 @@
-"""Batches that wait too long: shown to the primary first, and held against it only then.
+"""Detect a primary that censors a batch, after first forwarding the batch to it.
 
-Whoever seals a batch may give it to a weak quorum and not to the primary: its holders would take it for censored, and
-depose one honest primary after the other that never saw it. So what waits is passed on to whoever is primary, by each
-who holds it, and only a primary that has had it for as long is complained of; whoever would follow is shown it too.
-
-docs/internals/consensus.md, "Primary".
+A batch's author could send it to a weak quorum but not to the primary, and so depose one honest primary after
+another. Every holder therefore forwards an overdue batch to the primary, and alleges censorship only if the primary
+then ignores it for the same period. The next primary receives it too. See docs/internals/consensus.md, "Primary".
 """
 
 from __future__ import annotations
@@ -17,23 +15,33 @@ from consilium.consensus.limits import CENSORED_HEIGHTS
 from consilium.node.mempool.pool import Mempool
 
 PASS_ON_HEIGHTS: Final = 16
-"""A batch that waited so long is passed on; a primary that had it for so long without proposing it censors."""
+"""A batch is forwarded after this many heights. A primary that ignores it for as many again is censoring."""
 PASS_ON_EVERY_HEIGHTS: Final = 8
-"""A primary is shown one batch in so many heights."""
+"""The minimum number of heights between batches forwarded to a primary."""
 TAKEN_EVERY_HEIGHTS: Final = 2
-"""From each validator so many heights apart are batches of others taken: heights here and there differ a little."""
+"""The minimum number of heights between forwarded batches accepted from a validator.
+
+It allows for height differences.
+"""
 LOOK_EVERY_HEIGHTS: Final = 4
-"""At each multiple of it everybody looks for complaints. Heights can be many in a second: demands of those who look by
-their own clocks would not meet within CENSORED_HEIGHTS."""
+"""All nodes check for censorship at multiples of this height.
+
+With clock-based checks, their view change requests might not overlap within CENSORED_HEIGHTS.
+"""
 UNDECIDED_HEIGHTS_MAX: Final = (
     2 * PASS_ON_HEIGHTS + PASS_ON_EVERY_HEIGHTS + 2 * LOOK_EVERY_HEIGHTS + CENSORED_HEIGHTS
 )
-"""So many heights after honest validators got a batch, a primary that withholds it has lost its turn: less than a
-primary's term. docs/internals/consensus.md, "Primary", and docs/concepts/privacy.md, "Revoking", promise it."""
+"""A primary that withholds a batch loses its turn within this many heights after honest validators received it, which
+is less than its term. docs/internals/consensus.md, "Primary", and docs/concepts/privacy.md, "Revoking", guarantee
+this.
+"""
 
 
 class CensorshipWatch:
-    """See the module. `pass_on(peer, raw)` queues a batch for a peer, and says whether it could."""
+    """Detects censorship by the primary.
+
+    `pass_on(peer, raw)` queues a batch for a peer and returns whether it succeeded.
+    """
 
     def __init__(self, key: bytes, mempool: Mempool, pass_on: Callable[[bytes, bytes], bool]) -> None:
         self._key = key
@@ -41,13 +49,16 @@ class CensorshipWatch:
         self._pass_on = pass_on
         self._late: bytes | None = None
         self._shown: dict[bytes, int] = {}
-        """To each primary, the height at which it was shown the batch that is late."""
+        """The height at which each primary received the overdue batch."""
         self._sent: dict[bytes, int] = {}
-        """To each validator, the height at which it was passed anything last."""
+        """The height at which a batch was last forwarded to each validator."""
 
     def look(self, context: HeightContext, last: int = 0) -> bytes | None:
-        """Asked once a second, and when heights have passed: then only where all look, above the height `last`.
-        The digest of a batch that the primary of this height censors, if there is one."""
+        """Return the digest of a batch that the current primary is censoring, if any.
+
+        Call this once a second, and after commits with `last` set. It then checks only if a check height was
+        crossed.
+        """
         if last // LOOK_EVERY_HEIGHTS == context.height // LOOK_EVERY_HEIGHTS:
             return None
         late = self._mempool.waiting_since(context.height, PASS_ON_HEIGHTS)
@@ -68,7 +79,7 @@ class CensorshipWatch:
         if batch is None or primary in self._shown or primary == self._key:
             return
         last = self._sent.get(primary)
-        if batch.author != primary:  # which has its own
+        if batch.author != primary:  # The primary already has its own batches.
             if last is not None and context.height < last + PASS_ON_EVERY_HEIGHTS:
                 return
             if not self._pass_on(primary, batch.raw):

@@ -1,9 +1,8 @@
-"""Blocks that peers say are decided, and how they are checked.
+"""Verify decided blocks received from peers.
 
-A block is believed only for its certificate: a quorum of seals by the validator set of its height, which our own chain
-names. Everything else in it is checked against that: the form, the batches' digests, every client signature. Signatures
-need nothing of the chain, so they are checked ahead (`open_decided`); what needs the chain is cheap, and comes in order
-(`check_run`).
+A block is trusted only through its certificate, signed by the validator set that the local chain specifies for its
+height. Its structure, batch digests and client signatures are also checked. Signatures need no chain state, so
+`open_decided` verifies them in advance. `check_run` then runs the cheap chain checks in order.
 """
 
 from __future__ import annotations
@@ -31,11 +30,11 @@ from consilium.node.peers.messages import DecidedBlock
 FAULT_WEIGHT: Final = 50
 
 Held = Callable[[bytes], VerifiedBatch | None]
-"""Gives batches that were verified here before, by digest: nothing is verified twice."""
+"""Looks up an already verified batch by digest, to avoid verifying it twice."""
 
 
 def nothing_held(digest: bytes) -> VerifiedBatch | None:
-    """Where no batches are at hand."""
+    """Return None for every digest, for callers that hold no batches."""
     return None
 
 
@@ -47,19 +46,19 @@ class VerifiedDecision:
     certificate: CommitCertificate
     batches: tuple[VerifiedBatch, ...]
     sealers: bytes = b""
-    """The hash of the validator set that its seals were checked against; empty where they were not checked."""
+    """The hash of the validator set that the certificate was verified against, or empty if it is unverified."""
 
 
 def open_decided(decided: DecidedBlock, chain_id: bytes, held: Held = nothing_held) -> VerifiedDecision:
-    """Check everything but that it is decided, and where: the form, the batches, every signature of a client.
+    """Verify a block's structure, batches and client signatures, but not its certificate or position in the chain.
 
-    Costs a verify per transaction: use a thread. Raises PeerFault for what no honest peer sends.
+    This verifies every transaction, so use a thread. Raises PeerFault for an invalid block.
     """
     block = decided.block
     try:
         check_block_form(block)
         if block.header.chain_id != chain_id:
-            raise PeerFault("a block of another chain", FAULT_WEIGHT)
+            raise PeerFault("the block belongs to another chain", FAULT_WEIGHT)
         if len(decided.batches) != len(block.batches):
             raise PeerFault("the batches are not those of the block", FAULT_WEIGHT)
         batches = tuple(
@@ -67,7 +66,7 @@ def open_decided(decided: DecidedBlock, chain_id: bytes, held: Held = nothing_he
             for digest, raw in zip(block.batches, decided.batches, strict=True)
         )
     except Refused as refusal:
-        raise PeerFault(f"a decided block does not check: {refusal}", FAULT_WEIGHT) from None
+        raise PeerFault(f"a decided block failed verification: {refusal}", FAULT_WEIGHT) from None
     if [batch.digest for batch in batches] != block.batches:
         raise PeerFault("the batches are not those of the block", FAULT_WEIGHT)
     return VerifiedDecision(block, decided.certificate, batches)
@@ -76,8 +75,10 @@ def open_decided(decided: DecidedBlock, chain_id: bytes, held: Held = nothing_he
 def open_some(
     blocks: Sequence[DecidedBlock], chain_id: bytes, held: Held, validators: ValidatorSet
 ) -> tuple[list[VerifiedDecision], PeerFault | None]:
-    """`open_decided` of several blocks, up to the first fault, which is given back; seals that the given set made are
-    checked as well, so that nobody waits for it later."""
+    """Run `open_decided` on blocks until the first fault, and return the results and that fault.
+
+    Certificates from the given set are verified too, to save time later.
+    """
     found: list[VerifiedDecision] = []
     for decided in blocks:
         try:
@@ -88,23 +89,22 @@ def open_some(
             try:
                 check_certified(one.block.header, one.certificate, validators)
             except Refused as refusal:
-                return found, PeerFault(f"a decided block does not check: {refusal}", FAULT_WEIGHT)
+                return found, PeerFault(f"a decided block failed verification: {refusal}", FAULT_WEIGHT)
             one = replace(one, sealers=validators.hash)
         found.append(one)
     return found, None
 
 
 def sealed_by(decision: VerifiedDecision, validators: ValidatorSet) -> bool:
-    """Whether its seals were checked already, against this set."""
+    """Return whether the block's certificate was already verified against this set."""
     return decision.sealers == validators.hash
 
 
 def check_run(decisions: Sequence[VerifiedDecision], context: HeightContext) -> list[VerifiedDecision]:
-    """Of opened blocks that begin at the context's height: those that are decided, as far as this chain can tell.
+    """Return the leading blocks, starting at the context's height, that have valid certificates.
 
-    The set that votes at the context's height votes at the following ones as long as each header hands over to it; with
-    the first that does not, the run ends, since the set after it is known once that block is executed. Costs a verify
-    per seal. Raises PeerFault where the first one is not decided.
+    The run ends at the first validator set change, because the new set is known only after execution. This verifies
+    every commit signature. Raises PeerFault if the first block is invalid.
     """
     found: list[VerifiedDecision] = []
     parent, validators = context.parent, context.validators
@@ -131,13 +131,13 @@ def _check_decided(decision: VerifiedDecision, parent: Header, validators: Valid
     try:
         check_certified(header, decision.certificate, validators)
     except Refused as refusal:
-        raise PeerFault(f"a decided block does not check: {refusal}", FAULT_WEIGHT) from None
+        raise PeerFault(f"a decided block failed verification: {refusal}", FAULT_WEIGHT) from None
 
 
 def verify_decided(
     decided: DecidedBlock, context: HeightContext, held: Held = nothing_held
 ) -> VerifiedDecision:
-    """All of it, of one block at the context's height. Raises PeerFault."""
+    """Fully verify one block at the context's height. Raises PeerFault."""
     (verified,) = check_run([open_decided(decided, context.chain_id, held)], context)
     return verified
 
@@ -147,7 +147,7 @@ def _verified(raw: bytes, held: VerifiedBatch | None, chain_id: bytes) -> Verifi
 
 
 def payload_within_limits(batches: tuple[VerifiedBatch, ...], weight: int) -> bool:
-    """Whether a proposal's batches, with this weight, together keep the limits of a block."""
+    """Return whether a proposal's batches and total weight are within the block limits."""
     return (
         weight <= BLOCK_WEIGHT_MAX
         and sum(len(batch.raw) for batch in batches) <= BLOCK_PAYLOAD_BYTES_MAX

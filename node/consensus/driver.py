@@ -1,12 +1,11 @@
-"""The host loop of consensus: the only caller of `replica.step`, and the only writer of the chain.
+"""The consensus host loop, which is the only caller of `replica.step` and the only writer of the chain.
 
-Inputs come by way of the inbox, from three sides: messages that the router verified, blocks that the synchroniser
-verified, and signals of this node itself (timers, held batches, new work). Effects are performed strictly in their
-order; `Persist` and the commit of a block run in a thread and are awaited, so that nothing is sent before it is durable
-and the event loop still turns. The order of things is the one of `consensus/io.py`.
+The inbox supplies verified messages, synchronised blocks and local signals (timers, fetched batches, new work).
+Effects run in the order that `consensus/io.py` specifies. `Persist` and block commits are awaited in a thread, so
+nothing is sent before it is durable and the event loop stays responsive.
 
-A fault of this node (`InvariantBroken`, a failed sync) ends the loop, and with it the node; whoever waits for a block
-to be committed is told.
+A local fault (`InvariantBroken` or a failed sync) ends the loop and the node, and fails any caller waiting for a
+commit.
 """
 
 from __future__ import annotations
@@ -59,21 +58,26 @@ from consilium.p2p.frame import Lane
 from consilium.runtime.threads import in_thread
 
 STEPS_PER_TURN: Final = 32
-"""After so many inputs in one go, everybody else on the event loop has a turn."""
+"""The driver yields to the event loop after this many inputs."""
 SEAL_DELAY_S: Final = 0.004
-"""After a batch the next one waits so long for more transactions. A first one is sealed at once."""
+"""The minimum interval between creating batches. The first batch is created immediately."""
 SEAL_SHARE: Final = 0.4
 SEAL_DELAY_S_MAX: Final = 0.1
-"""Under load it waits for that share of what the last commit took, up to so long: it would wait for its block anyway,
-and a batch costs every validator as much as three transactions."""
+"""Under load, the interval is SEAL_SHARE of the last commit time, up to this limit.
+
+Transactions would wait for their block anyway, and a batch costs each validator as much as three transactions.
+"""
 SEALS_AT_ONCE_MAX: Final = 8
-"""Of our own batches: sealing hashes up to a megabyte on the event loop."""
+"""The maximum number of batches created in one turn, because each hashes up to a megabyte on the event loop."""
 
 _log = structlog.get_logger("consilium.driver")
 
 
 class Driver:
-    """See the module. `on_commit` is called on the event loop after each commit."""
+    """Runs the consensus replica and performs its effects.
+
+    `on_commit` is called on the event loop after each commit.
+    """
 
     def __init__(
         self,
@@ -115,12 +119,12 @@ class Driver:
         self._work_told = False
         self._demanded = (0, 0)
         self.view_changes = 0
-        """Views that this node has demanded: each counts once, however often it is said again."""
+        """The number of distinct view changes that this node has requested."""
 
-    # What others may call, on the event loop
+    # Public methods, called on the event loop
 
     def work_arrived(self) -> None:
-        """Transactions were admitted: seal them soon."""
+        """Schedule the batching of newly admitted transactions."""
         if self._sealing is None:
             loop = asyncio.get_running_loop()
             delay_s = max(self._seal_delay_s, min(SEAL_DELAY_S_MAX, SEAL_SHARE * self._commit_took_s))
@@ -132,7 +136,7 @@ class Driver:
         self._batch_fetcher.arrived()
 
     def tick(self) -> None:
-        """About once a second: drop what expired, offer again what peers may have missed, notice censorship."""
+        """Run once a second to drop expired transactions, resend overdue batches and check for censorship."""
         self._mempool.forget_expired(self._executor.context.parent.time_ms)
         for batch in self._mempool.overdue():
             self._outlet.broadcast(Kind.BATCH, batch.raw, Lane.BULK)
@@ -144,7 +148,7 @@ class Driver:
     # The loop
 
     async def run(self) -> None:
-        """Until cancelled, or until this node contradicts itself (InvariantBroken)."""
+        """Run until cancelled, or until an inconsistency raises InvariantBroken."""
         try:
             self._work_told = self._mempool.has_work
             await self._perform(self._replica.step(Started(), self._clock()))
@@ -174,14 +178,14 @@ class Driver:
         delivery.committed()
 
     async def _stand_still(self, missing: Refused) -> NoReturn:
-        """Until cancelled: take part in nothing, while the node goes on answering from what it has."""
+        """Stop taking part in consensus until cancelled. The node keeps serving its existing data."""
         _log.critical("rules.stands_still", height=self._executor.context.height, missing=missing.detail)
         self._rest()
         while True:
             await self._inbox.next()
 
     def _rest(self) -> None:
-        """Nothing is started any more."""
+        """Cancel all timers and pending work."""
         for kind in list(self._timers):
             self._cancel_timer(kind)
         for waiting in (self._sealing, self._building):
@@ -191,7 +195,7 @@ class Driver:
         self._lagging_peers.cancel()
 
     def _end(self) -> None:
-        """Nobody waits for what will not come."""
+        """Cancel pending work and fail the callers that are waiting on the inbox."""
         self._rest()
         self._inbox.close()
 
@@ -199,8 +203,10 @@ class Driver:
         await self._perform(self._replica.step(item, self._clock()))
 
     async def _perform(self, effects: Iterable[Effect]) -> None:
-        """In order, but for a decision, which is committed last: committing opens the next height and sets its timers,
-        and what stands behind the decision cancels the timers of the height that it ends."""
+        """Perform effects in order, but commit a decision last.
+
+        The commit starts the next height's timers, which later effects of the old height would otherwise cancel.
+        """
         decided: Decide | None = None
         for effect in effects:
             match effect:

@@ -1,8 +1,8 @@
-"""Evidence that this node saw, on its way to the ledger: queued, submitted once, tried again while it may succeed.
+"""Queue equivocation evidence and submit it to the ledger, with retries.
 
-All validators see the same contradiction. So that not all of them submit it, each waits longer the further its key is
-from the accused one's in the order of keys, and looks first whether the ledger has it. A node without an institution's
-wallet has the queue alone: its status counts what was seen.
+All validators see the same conflict. To avoid duplicates, each waits in proportion to its key's distance from the
+accused key, and first checks whether the ledger has the evidence. A node without an institution wallet only counts
+the evidence in its status.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ QUEUED_MAX: Final = 64
 KNOWN_MAX: Final = 1_024
 TRIES_MAX: Final = 5
 TURN_S: Final = 0.5
-"""So long each one waits for the one whose turn is before."""
+"""The delay per position in the reporting order."""
 PAUSE_S: Final = 2.0
 FINAL: Final = (
     OK,
@@ -33,24 +33,25 @@ FINAL: Final = (
     "governance.not_validator",
     "identity.suspended",
 )
-"""Answers after which another try would change nothing. Evidence of the height in progress is tried again."""
+"""The result codes that end the retries. Evidence for the height in progress is retried."""
 
 _log = structlog.get_logger("consilium.evidence")
 
 
 class EvidenceQueue:
-    """What the driver saw and the reporter has not told. `key` is this node's. Lives on one event loop."""
+    """Evidence waiting to be reported. `key` is this node's key. Use it from one event loop."""
 
     def __init__(self, key: bytes) -> None:
         self._key = key
         self._waiting: asyncio.Queue[Evidence] = asyncio.Queue(maxsize=QUEUED_MAX)
         self._known: dict[tuple[bytes, int, int], None] = {}
         self.seen = 0
-        """How often a validator contradicted itself, as far as this node saw."""
+        """The number of equivocations that this node has observed."""
 
     def add(self, evidence: Evidence) -> bool:
-        """Take evidence for submission. False where it is known here, accuses this node itself (others are told the
-        same), or too much of it waits."""
+        """Queue evidence. Return False if it is a duplicate, accuses this node (other nodes report that), or the queue
+        is full.
+        """
         self.seen += 1
         name = (evidence.validator, evidence.height, evidence.kind)
         if evidence.validator == self._key or name in self._known or self._waiting.full():
@@ -62,12 +63,12 @@ class EvidenceQueue:
         return True
 
     async def next(self) -> Evidence:
-        """The oldest that waits; waits for it."""
+        """Wait for and return the oldest queued evidence."""
         return await self._waiting.get()
 
 
 class EvidenceReporter:
-    """See the module. `key` is this node's; `run` is a task of the node."""
+    """A background task that submits queued evidence to the ledger. `key` is this node's key."""
 
     def __init__(
         self,
@@ -106,8 +107,10 @@ class EvidenceReporter:
         _log.info("evidence.reported", validator=evidence.validator.hex(), height=evidence.height, code=code)
 
     def _told(self, evidence: Evidence) -> bool:
-        """Whether the ledger has it, or as much against this validator as it takes: who lies at every height must not
-        make everybody else fill blocks with reports that are refused."""
+        """Return whether the ledger has this evidence or the maximum against this validator.
+
+        This stops a persistent equivocator from making others fill blocks with rejected reports.
+        """
         state = self._executor.store.state
         faults = ballot.FAULTS.get(state, evidence.validator)
         if faults is not None and faults.count >= ballot.FAULTS_MAX:

@@ -1,7 +1,7 @@
-"""From a decided block to a committed one, and to the context of the next height. The only caller of `store.commit`.
+"""Execute and commit decided blocks, and derive the next height's context. This is the only caller of `store.commit`.
 
-Execution, the trie and the synced write run one after the other in the caller's thread. The window of recent
-transaction ids lives here: the same ids on every node, because it follows from block times alone.
+Execution, the trie update and the synced write run sequentially in the caller's thread. The window of recent
+transaction ids is the same on every node, because it depends only on block times.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from consilium.storage.chain import ChainStore, Tip
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """What was just committed, on what, and how long its steps took."""
+    """A committed block, with its prior context, outcome and timings."""
 
     before: HeightContext
     block: Block
@@ -56,7 +56,7 @@ class SeenWindow:
         self._blocks: deque[tuple[int, tuple[bytes, ...]]] = deque()
 
     def add(self, time_ms: int, ids: Sequence[bytes]) -> None:
-        """A block at this time included these; forget what no block after it could include again."""
+        """Add a block's transaction ids, and drop those that have left the validity window."""
         self._ids.update(dict.fromkeys(ids))
         self._blocks.append((time_ms, tuple(ids)))
         while self._blocks and self._blocks[0][0] + VALIDITY_MAX_MS <= time_ms:
@@ -71,7 +71,7 @@ class SeenWindow:
 
 
 class Executor:
-    """See the module. `commit` is called by one thread at a time; everything else may be read from any."""
+    """Executes blocks on the chain store. Only one thread at a time may call `commit`; any thread may read."""
 
     def __init__(self, store: ChainStore, rules: Rules) -> None:
         self.store = store
@@ -83,14 +83,14 @@ class Executor:
             self.seen.add(seen.time_ms, seen.ids)
         self._contracts = rules.at(store.state, store.tip.time_ms)
         self.missing: Refused | None = None
-        """Why the next block cannot be executed: this program lacks rules that the network runs from then on."""
+        """The error that blocks execution if this program lacks a contract version that the next block needs."""
         self._heights = self._follow(store.tip)
         self._authorised: tuple[Tip, set[tuple[bytes, bytes]]] = store.tip, set()
-        """Senders with their keys that were found to be authorised on a tip."""
+        """A cache of the (sender, key) pairs that are authorised at a tip."""
 
     @property
     def contracts(self) -> Contracts:
-        """What the next block is executed by: the same object for as long as the rules do not change."""
+        """The contracts for the next block. The object stays the same until the active versions change."""
         return self._contracts
 
     def weigh(self, operation: Operation) -> int:
@@ -103,10 +103,10 @@ class Executor:
         return self._heights[0]
 
     def commit_all(self, decisions: Sequence[VerifiedDecision]) -> list[Commit]:
-        """Execute decided blocks that follow each other, and write each; all are durable on return, by one sync.
+        """Execute and write consecutive decided blocks, with one sync at the end.
 
-        Where rules are missing on the way, only those before them, and these perhaps not synced. A crash on the way
-        leaves the first of them, whole. Raises InvariantBroken as `commit`.
+        If a contract version is missing, only the earlier blocks are written, possibly without a sync. A crash
+        leaves a prefix of whole blocks. Raises InvariantBroken like `commit`.
         """
         last, done = len(decisions) - 1, list[Commit]()
         for number, one in enumerate(decisions):
@@ -160,8 +160,10 @@ class Executor:
         return Commit(context, block, outcome, tip, executed - started, stored - executed)
 
     def rehearse(self, transaction: Verified[Transaction], time_ms: int) -> Outcome:
-        """What the next block would make of a transaction by itself, at this block time. Nothing of it is kept. Blocks
-        for the disk."""
+        """Dry-run a transaction alone in the next block at this block time, without storing anything.
+
+        Blocks on disk I/O.
+        """
         context, following = self._heights
         return execute(
             chain_id=context.chain_id,
@@ -176,10 +178,10 @@ class Executor:
         )
 
     def refuse_unauthorised(self, transaction: Verified[Transaction]) -> None:
-        """Raises Refused `identity.*` where the key may not speak for the sender on the present tip.
+        """Raise Refused `identity.*` if the key is not authorised to sign for the sender at the current tip.
 
-        Asked at admission, so that a stranger's transactions are turned away instead of filling blocks with refusals.
-        Execution asks again: what counts is the state that the block finds.
+        Admission checks this so that unknown senders cannot fill blocks with rejected transactions. Execution
+        repeats the check authoritatively.
         """
         value, (tip, authorised) = transaction.value, self._authorised
         if tip is not self.store.tip:
@@ -199,14 +201,14 @@ class Executor:
         authorised.add((value.sender, value.key))
 
     def validators_at(self, height: int) -> ValidatorSet | None:
-        """Who votes at the height that is being decided, or at the next; None for any other height."""
+        """Return the validator set of the current or next height, or None for any other height."""
         context, following = self._heights
         if height == context.height:
             return context.validators
         return following if height == context.height + 1 else None
 
     def coming_validators(self) -> tuple[ValidatorSet, ValidatorSet]:
-        """Who seals the next block, and the one after it."""
+        """Return the validator sets of the next block and the one after it."""
         context, following = self._heights
         return context.validators, following if following is not None else context.validators
 
@@ -216,9 +218,9 @@ class Executor:
         return codec.encode(messages.Tip(tip.height, tip.block_hash))
 
     def encoded_blocks(self, first: int, count: int) -> bytes | None:
-        """An encoded `Blocks` message from height `first` on, or None where there is none to send.
+        """Return an encoded `Blocks` message starting at height `first`, or None if there is nothing to send.
 
-        Without blocks where the height was decided and is no longer kept: whoever asks goes to somebody else at once.
+        The message is empty if that height was pruned, so that the requester tries another peer immediately.
         """
         if max(1, first) < self.store.lowest_whole:
             return codec.encode(Blocks([]))

@@ -1,12 +1,11 @@
-"""Asking validators whether this node has all blocks, and what time it is; and answering those who ask.
+"""Send and answer freshness requests, which confirm that a node has all blocks and establish the time.
 
-The rule is `consensus.freshness`'s; this is its host. Whoever is about to act on the newest state calls `confirm`: it
-returns once a question that was put *after* the call is answered by a quorum, and this node has the blocks that the
-answers name. All who come before a question leaves share it, so a thousand releases cost no more questions than one.
-What the answers say of the time is `quorum_clock`'s affair.
+`consensus.freshness` defines the rule. Call `confirm` before acting on the latest state. It returns once a quorum
+has answered a request sent *after* the call and this node has the reported blocks. Concurrent callers share one
+request. `quorum_clock` processes the reported times.
 
-Only peers that say that they know the question (ASKABLE in what they tell about themselves) are asked it. Validators of
-the first release are asked what a restart asks (`consensus.restart`): it has their newest block, and no time.
+Only peers that advertise ASKABLE receive the request. Validators of the first release get a restart status request
+instead (`consensus.restart`), which reports their newest block but no time.
 """
 
 from __future__ import annotations
@@ -41,28 +40,28 @@ from consilium.p2p.frame import Lane
 
 KINDS: Final = (Kind.NEWEST_REQUEST, Kind.NEWEST)
 ASKABLE: Final = "newest"
-"""The word by which a node tells its peers that it answers, among what else it tells about itself."""
+"""The capability that a node advertises if it answers freshness requests."""
 
 TIMEOUT_S: Final = 3.0
-"""Who lacks blocks is given so long to fetch them, and validators to answer."""
+"""The time allowed for validators to respond and for this node to fetch missing blocks."""
 ASK_AGAIN_S: Final = 0.25
 SPACING_S: Final = 0.01
-"""Between two questions: who comes meanwhile shares the next."""
+"""The minimum interval between requests. Callers that arrive in between share the next one."""
 FIRST_RELEASE_SPACING_S: Final = 0.06
-"""The same where a validator of the first release is asked: it answers a peer every 50 ms at most."""
+"""The interval if a first-release validator is queried, because it answers a peer at most every 50 ms."""
 LOOK_S: Final = 1.0
-"""So often it is looked whether this node's clock has jumped."""
+"""The interval between checks for a jump of the local clock."""
 ASK_EVERY_S: Final = 10.0
-"""So often the time is asked for: an idle network costs next to nothing."""
+"""The interval between time requests, which keeps an idle network cheap."""
 LATE_S: Final = 0.5
-"""Once a quorum has answered, the others' clocks are still listened to for so long."""
+"""How long to keep collecting clock readings after a quorum has responded."""
 JUMP_MS: Final = 1_000
 WITNESSES_S: Final = 1.0
 WITNESSED_MAX: Final = 8
-"""Questions of others than nodes that are answered at a time."""
+"""The maximum number of concurrent freshness requests from clients."""
 PASSED_MAX: Final = 256
 PASS_ON_EVERY_S: Final = 0.05
-"""A peer's question goes on to others at most so often."""
+"""The minimum interval between forwarding one peer's requests."""
 NONCE_BYTES: Final = 16
 FORGED_WEIGHT: Final = 50
 
@@ -77,17 +76,17 @@ class _Question:
 
 
 class Confirmed(NamedTuple):
-    """A question that a quorum answered: when it was put (monotonic), and up to where blocks were needed."""
+    """A completed freshness check: its monotonic start time and the height that it required."""
 
     asked_s: float
     height: int
 
 
 class Freshness:
-    """See the module. One loop; `time.now_ms` and `require` may be called by any thread.
+    """Runs freshness checks on one event loop. Any thread may call `time.now_ms` and `require`.
 
-    `about` tells what a peer said of itself. `remembers`: whether this validator knows what it said before.
-    `clock_ms` is this host's clock; `test_ahead_ms` what of it is a test network's.
+    `about` returns a peer's advertised capabilities. `remembers` returns whether this validator's vote log is
+    intact. `clock_ms` is the host clock, and `test_ahead_ms` is a test network's offset within it.
     """
 
     def __init__(
@@ -122,18 +121,18 @@ class Freshness:
         self._block_s = self._loop.time()
         self._outsiders = asyncio.Semaphore(WITNESSED_MAX)
         self._passed: dict[bytes, bytes] = {}
-        """Nonces of questions that were passed on, and whose they are."""
+        """The nonces of forwarded requests, mapped to the peer that sent them."""
         self._passed_at: dict[bytes, float] = {}
         self._heard: tuple[int, int] = (0, 0)
         self.confirmed: Confirmed | None = None
-        """The newest question that was answered, and whose blocks this node has."""
+        """The most recent successful freshness check."""
 
-    # What others ask of it
+    # Public methods
 
     async def confirm(self) -> None:
         """Return once this node has every block that was decided before the call.
 
-        Raises Refused `custodian.stale` where that is not to be had: too few validators answer, or blocks are missing.
+        Raises Refused `custodian.stale` if too few validators respond or blocks are still missing.
         """
         if self._upcoming is None:
             self._upcoming = self._loop.create_task(self._ask(), name="newest")
@@ -143,8 +142,7 @@ class Freshness:
             raise Refused("custodian.stale", self._why())
 
     def require(self, height: int) -> None:
-        """That whoever reads the chain at this height does so soon after a confirmation, and has the blocks of it.
-        Raises Refused `custodian.stale`."""
+        """Raise Refused `custodian.stale` unless a recent freshness check covers reading the chain at this height."""
         confirmed = self.confirmed
         if (
             confirmed is None
@@ -154,8 +152,10 @@ class Freshness:
             raise Refused("custodian.stale", self._why())
 
     async def witnesses(self, nonce: bytes) -> list[Newest]:
-        """What validators answer to somebody's own question, signed, this one's own word included: for a custodian
-        without a node, which believes no single one."""
+        """Collect validators' signed responses to a client's nonce, including this node's.
+
+        A custodian without a node needs them, because it trusts no single node.
+        """
         async with self._outsiders:
             question = _Question(nonce, self._loop.time())
             if nonce in self._open or nonce in self._passed:
@@ -175,24 +175,24 @@ class Freshness:
                 del self._open[nonce]
 
     def committed(self) -> None:
-        """There is another block."""
+        """Wake pending checks after a new block."""
         self._block_s = self._loop.time()
         for question in self._open.values():
             question.heard.set()
 
     @property
     def confirmed_height(self) -> int | None:
-        """Up to where this node had every block when a quorum last said so; None where none has since it began."""
+        """The height of the last successful freshness check, or None if there has been none since startup."""
         return None if self.confirmed is None else self.confirmed.height
 
     @property
     def may_be_confirmed(self) -> bool:
-        """Whether somebody is connected who answers, or passes the question on."""
+        """Whether any connected peer can answer or forward a freshness request."""
         return any(map(self._knows, self._outlet.connected()))
 
     @property
     def idle_ms(self) -> int:
-        """How long ago the newest block came, or this node began."""
+        """The time since the last block, or since startup."""
         return int((self._loop.time() - self._block_s) * 1000)
 
     def status(self) -> dict[str, Any]:
@@ -211,22 +211,23 @@ class Freshness:
         answered, needed = self._heard
         validators, height = self._executor.context.validators, self._executor.store.tip.height
         if answered < validators.quorum:
-            why = f"{answered} of {len(validators)} validators answered, and {validators.quorum} must"
+            why = f"{answered} of {len(validators)} validators answered, but {validators.quorum} are required"
         else:
-            why = f"this node has the blocks up to {height}, and a quorum of validators {needed}"
+            why = f"this node has blocks up to {height}, but a quorum of validators has reached {needed}"
         return why if self.time.apart is None else f"{why}; {self.time.apart}"
 
     # Asking
 
     async def run(self) -> None:
-        """Know the time, and say what is wrong with this node's clock; until cancelled."""
+        """Track the quorum's time and report local clock skew, until cancelled."""
         asked_ms, due_s = 0, float("-inf")
         try:
             while True:
                 own_ms = self.time.host_ahead_ms
                 if self._loop.time() >= due_s or abs(own_ms - asked_ms) > JUMP_MS:
                     asked_ms = own_ms
-                    with contextlib.suppress(Refused):  # whoever needs it is told
+                    # Callers that need a confirmation get the error themselves.
+                    with contextlib.suppress(Refused):
                         await self.confirm()
                     self._learn_time()
                     await asyncio.sleep(LATE_S)
@@ -242,7 +243,7 @@ class Freshness:
         self.time.learn(context.validators, self._validators(), counts_itself=self._votes())
 
     async def _ask(self) -> Confirmed | None:
-        """Put a question, and wait until it is answered and the blocks are here; None where that takes too long."""
+        """Send a request and wait for a quorum and the required blocks. Return None on timeout."""
         connected = self._outlet.connected()
         all_know = all(self._knows(peer) for peer in self._validators() if peer in connected)
         spacing_s = SPACING_S if all_know else FIRST_RELEASE_SPACING_S
@@ -303,7 +304,7 @@ class Freshness:
         return ASKABLE in self._about(peer).split()
 
     def _votes(self) -> bool:
-        """Whether this node's own word counts."""
+        """Return whether this node's own response counts towards the quorum."""
         return self._validates and self._key.public in self._executor.context.validators and self._remembers()
 
     # Messages
@@ -324,7 +325,7 @@ class Freshness:
                 self.time.hear(answer.validator, answer.time_ms, question.asked_s)
             self._take(question, answer)
         elif answer.validator == peer:
-            raise PeerFault("an answer that its sender did not sign", FORGED_WEIGHT)
+            raise PeerFault("the freshness response has an invalid signature", FORGED_WEIGHT)
 
     def _take(self, question: _Question, answer: Newest) -> None:
         if answer.validator not in question.heights:
@@ -333,7 +334,10 @@ class Freshness:
         question.heard.set()
 
     def take_status(self, peer: bytes, body: bytes) -> bool:
-        """What a validator of the first release answers. Whether it was asked from here. Raises Refused `codec.*`."""
+        """Handle a first-release validator's status, and return whether it matched a request.
+
+        Raises Refused `codec.*`.
+        """
         if not self._open:
             return False
         status = codec.decode(body, Status, STATUS_BYTES_MAX)
@@ -355,7 +359,7 @@ class Freshness:
         return sign_newest(self._key, chain_id, nonce, height, self._clock_ms())
 
     def _pass_on(self, peer: bytes, request: NewestRequest) -> None:
-        """To the validators; to everybody where a quorum of them is out of reach."""
+        """Forward a request to the validators, or to all peers if a quorum is not directly reachable."""
         now_s = self._loop.time()
         if request.nonce in self._open or now_s < self._passed_at.get(peer, 0.0) + PASS_ON_EVERY_S:
             return

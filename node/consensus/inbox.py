@@ -1,8 +1,8 @@
-"""What waits for the driver: made before it, so that whoever has something for the driver needs no driver.
+"""The driver's input queues. They are created before the driver, so that producers do not depend on it.
 
-Two queues, both bounded. Messages and blocks from catch-up wait in the order in which they came, and their fullness
-holds back who fills it. Signals of this node itself (timers, held batches, new work) go first, and coalesce by what
-they say: a later one takes the place of its like. Lives on one event loop.
+Both queues are bounded. Messages and catch-up blocks are first in, first out, with backpressure. Local signals
+(timers, fetched batches, new work) have priority, and a newer signal replaces a pending one with the same name. Use
+the inbox from one event loop.
 """
 
 from __future__ import annotations
@@ -19,29 +19,29 @@ from consilium.node.consensus.decided_blocks import VerifiedDecision
 MESSAGES_QUEUED_MAX: Final = 4_096
 
 Signal = tuple[object, ...]
-"""What a signal is about: of one name there is one at a time."""
+"""A signal's name. At most one signal per name is pending."""
 
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """Consecutive blocks that came by catch-up, and who waits for them."""
+    """Consecutive blocks from catch-up, with a future that resolves once they are committed."""
 
     decisions: Sequence[VerifiedDecision]
     done: asyncio.Future[None]
 
     def committed(self) -> None:
-        """All of them are on the chain."""
+        """Report that all the blocks are committed."""
         if not self.done.done():
             self.done.set_result(None)
 
     def refuse(self) -> None:
-        """Nobody will commit them."""
+        """Fail the delivery, because the driver has stopped."""
         if not self.done.done():
             self.done.set_exception(InvariantBroken("the driver has ended"))
 
 
 class Inbox:
-    """See the module. The driver takes `next`, and ends it with `close`; all else is for everybody."""
+    """The driver's input queues. Only the driver calls `next` and `close`."""
 
     def __init__(self) -> None:
         self._messages: asyncio.Queue[MessageReceived | Delivery] = asyncio.Queue(maxsize=MESSAGES_QUEUED_MAX)
@@ -76,21 +76,21 @@ class Inbox:
         self.signal(("floor",), VoteFloor(floor))
 
     def signal(self, name: Signal, item: Input) -> None:
-        """Something of this node itself, in place of what was said of it before."""
+        """Queue a local signal, replacing any pending signal with the same name."""
         self._signals[name] = item
         self._wake.set()
 
     def withdraw(self, name: Signal) -> None:
-        """Unsay a signal that was not taken yet."""
+        """Remove a pending signal."""
         self._signals.pop(name, None)
 
     def fail(self, error: BaseException) -> None:
-        """A task that the driver depends on died of this: so does the driver."""
+        """Make the driver fail with the error of a task that it depends on."""
         self._failed = error
         self._wake.set()
 
     async def next(self) -> Input | Delivery:
-        """What is next; waits for it. Raises what `fail` was told."""
+        """Wait for and return the next input. Raises the error passed to `fail`."""
         while True:
             if self._failed is not None:
                 raise self._failed
@@ -102,7 +102,7 @@ class Inbox:
             await self._wake.wait()
 
     def close(self) -> None:
-        """The driver has ended: nobody waits for what will not come."""
+        """Close the inbox and fail all pending deliveries."""
         self._closed = True
         self._turn_away()
 

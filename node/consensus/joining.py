@@ -1,6 +1,6 @@
-"""A candidate's way in: once the institutions have accepted its key and it follows the chain, it says that it is ready.
+"""Announce that a validator candidate is ready, once its key is approved and it has caught up.
 
-docs/reference/contracts.md, "governance.ready".
+See docs/reference/contracts.md, "governance.ready".
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _log = structlog.get_logger("consilium.joining")
 
 
 class Joining:
-    """See the module. `run` is a task of the node."""
+    """A background task that submits `governance.ready` for this node."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class Joining:
         self._wake.set()
 
     async def run(self) -> None:
-        """Say *ready* for as long as this node is a candidate, until cancelled."""
+        """Submit `governance.ready` while this node is a candidate, until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -59,7 +59,7 @@ class Joining:
                 await asyncio.sleep(PAUSE_S)
 
     def _follows(self) -> bool:
-        """Whether it knows what it said before, and has all blocks that an honest validator claims."""
+        """Return whether the restart check is complete and the node has caught up."""
         best = self._synchroniser.best_known
         caught_up = not self._synchroniser.catching_up and best <= self._executor.context.height
         return self._restart.verdict is not None and caught_up

@@ -1,8 +1,8 @@
-"""Peers that lag are told what was decided at their height.
+"""Help lagging peers to learn what was decided at their height.
 
-Who is one height behind usually has the batches, and is only slower: it gets the certificate first, which is a
-hundredth of the block. When it is heard of at that height again it is told how far the chain is, and asks. How often a
-peer is answered at all is the machine's affair (consensus/other_heights.py).
+A peer that is one height behind usually has the batches, so it first gets only the certificate, about a hundredth
+of the block's size. If it stays at that height, it gets the chain tip and requests the blocks.
+consensus/other_heights.py rate-limits the replies.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 
 SERVES_AT_ONCE_MAX: Final = 16
-"""Peers that lag are sent so many certificates at a time; those beyond are heard of again."""
+"""The maximum number of concurrent replies. Peers beyond it are served on their next message."""
 PEERS_SHOWN_MAX: Final = 256
 
 
 class LaggingPeers:
-    """See the module. `failed` is told what a task of this node died of. Lives on one event loop."""
+    """Replies to lagging peers on one event loop. `failed` receives any error from a reply task."""
 
     def __init__(self, executor: Executor, outlet: Outlet, failed: Callable[[BaseException], None]) -> None:
         self._executor = executor
@@ -31,10 +31,10 @@ class LaggingPeers:
         self._failed = failed
         self.tasks: set[asyncio.Task[None]] = set()
         self.shown: dict[bytes, int] = {}
-        """To each peer, the height whose certificate alone it was sent last."""
+        """The height of the last certificate sent to each peer."""
 
     def show(self, peer: bytes, height: int) -> None:
-        """A peer was heard of at a height that is decided here."""
+        """Reply to a peer that is working at an already decided height."""
         if len(self.tasks) >= SERVES_AT_ONCE_MAX:
             return
         first = height == self._executor.context.height - 1 and self.shown.get(peer) != height
@@ -47,7 +47,7 @@ class LaggingPeers:
         task.add_done_callback(self._done)
 
     def cancel(self) -> None:
-        """The node ends."""
+        """Cancel pending replies at shutdown."""
         for task in self.tasks:
             task.cancel()
 
@@ -62,5 +62,5 @@ class LaggingPeers:
             if decided is not None:
                 self._outlet.send(peer, Kind.CONSENSUS, encode_message(decided), Lane.VOTES)
             return
-        # Whoever lacks more asks for it, whom it likes: blocks that nobody asked for are refused unread.
+        # The peer must request the blocks itself, because unsolicited blocks are discarded.
         self._outlet.send(peer, Kind.TIP, self._executor.encoded_tip(), Lane.VOTES)

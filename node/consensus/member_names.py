@@ -1,7 +1,7 @@
-"""What institutions are called that were voted in.
+"""Read the names of institutions that were admitted by vote.
 
-A founder's name is on its card, which every founder was given. Who joined later handed its card to one institution
-alone. The others read the name in the proposal, and their votes vouch for it.
+Founders' names come from their founding cards. A later member gives its card to only one institution, so the others
+take its name from the accepted proposal.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from consilium.ledger.state import StateReader
 
 
 def voted_now(events: Iterable[Event], state: StateReader) -> dict[bytes, str]:
-    """Names by validators' keys, of those whom a block's votes admitted."""
+    """Return the names, by validator key, of the members that a block's votes admitted."""
     found: dict[bytes, str] = {}
     for event in events:
         if event.kind in (ballot.VOTED.name, ballot.PROPOSED.name):
@@ -26,7 +26,7 @@ def voted_now(events: Iterable[Event], state: StateReader) -> dict[bytes, str]:
 
 
 def voted_ever(rows: Iterator[tuple[bytes, bytes, bytes]]) -> dict[bytes, str]:
-    """The same of all who were ever admitted, as far as these rows of the state have them."""
+    """Return the names, by validator key, of all admitted members in these state rows."""
     found: dict[bytes, str] = {}
     for _, key, value in rows:
         if key[:1] == keys.PROPOSAL:

@@ -1,6 +1,6 @@
-"""Who may connect: validators of the next heights, candidates, and configured peers that no decision has retired.
+"""Determine which peers may connect: upcoming validators, candidates, and configured peers that were not removed.
 
-It follows from the configuration and the ledger alone, so that every node comes to the same view of who is in.
+The result depends only on the configuration and the ledger, so all nodes reach the same view.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ NAMED_MAX: Final = 6
 UNNAMED_CHARS: Final = 12
 GOVERNANCE: Final = "governance."
 MEMBERS_MAX: Final = PEERS_MAX + 2 * VALIDATORS_MAX + ballot.CANDIDATES_MAX
-"""Configured peers, two sets of validators, candidates: no decision makes more of them than the mesh has room for."""
+"""The mesh's peer limit, which covers configured peers, two validator sets and all candidates."""
 
 
 def members(executor: Executor, configured: Sequence[Peer]) -> dict[bytes, Address | None]:
@@ -47,8 +47,10 @@ def reaches_quorum(executor: Executor, key: bytes, connected: frozenset[bytes]) 
 
 
 def needed(validators: ValidatorSet, *, validates: bool) -> int:
-    """How many validators a node has to reach, itself counted. An observer decides nothing: one passes on to it what a
-    quorum says, and most validators do not even know its key."""
+    """Return how many validators a node must reach, including itself.
+
+    An observer needs only one, and most validators do not know its key.
+    """
     return validators.quorum if validates else 1
 
 
@@ -67,7 +69,7 @@ def absent(executor: Executor, key: bytes, connected: frozenset[bytes], names: M
 
 
 def waiting(whom: str, reachable: int, validators: ValidatorSet, *, validates: bool = True) -> str:
-    """What a node waits for that reaches too few validators, in words."""
+    """Return a message that says which validators the node is waiting for."""
     known = len(validators.validators)
     return SENTENCES["node.waiting"].format(
         whom=whom, reachable=reachable, validators=known, needed=needed(validators, validates=validates)

@@ -1,7 +1,7 @@
-"""A validator's replaced key stays connected for a moment, without a vote.
+"""Keep a validator's replaced key connected, without a vote, for a short grace period.
 
-Its node learns from the chain that it is to go over to the new key. One that is a block behind when the others hang up
-would never learn it, and they would not let it in again to ask.
+The node learns of its key change from the chain. If peers disconnected it while it was a block behind, it could
+never learn of the change.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ PARTING_S: Final = 10.0
 
 
 class Parting:
-    """See the module. Times are seconds of a monotonic clock."""
+    """Tracks replaced keys during their grace period. Times are monotonic seconds."""
 
     def __init__(self, members: Iterable[bytes]) -> None:
         self._members = list(members)
@@ -26,7 +26,7 @@ class Parting:
     def admitted(
         self, members: Mapping[bytes, Address | None], state: StateReader, now_s: float
     ) -> dict[bytes, Address | None]:
-        """The members of now, and the keys that are parting, which nobody dials."""
+        """Return the current members plus the keys in their grace period, which are accepted but not dialled."""
         self._until_s = {key: until_s for key, until_s in self._until_s.items() if now_s < until_s}
         for key in self._members:
             if key not in members and newest_key(state, key) != key:
@@ -35,5 +35,5 @@ class Parting:
         return {**dict.fromkeys(self._until_s), **members}
 
     def is_due(self, now_s: float) -> bool:
-        """Whether a key's moment is over."""
+        """Return whether any grace period has expired."""
         return any(until_s <= now_s for until_s in self._until_s.values())

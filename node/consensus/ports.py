@@ -1,4 +1,4 @@
-"""What agreement needs of the world: time, the mesh, who catches up, and somewhere to keep its word."""
+"""The interfaces that consensus needs from its host: a clock, the mesh, block synchronisation and a vote log."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from consilium.p2p.frame import Lane
 
 
 class Clock(Protocol):
-    """Time for the machine: the node's own, or a test's."""
+    """The consensus clock, either real or simulated."""
 
     def __call__(self) -> Now: ...
 
 
 class Outlet(Protocol):
-    """The mesh, for those who say on which lane."""
+    """The sending side of the mesh, with an explicit channel."""
 
     def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane) -> bool: ...
 
@@ -42,6 +42,6 @@ class Follower(Protocol):
 
 
 class Keeper(Protocol):
-    """Makes promises durable; blocks, so it runs in a thread."""
+    """Persists vote log entries. It blocks, so call it in a thread."""
 
     def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None: ...

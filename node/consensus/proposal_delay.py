@@ -1,10 +1,8 @@
-"""How long a small block waits for more transactions, from the end of the block before.
+"""Briefly delay a small proposal after a commit, to collect more transactions.
 
-Blocks follow one another, and a transaction that comes while one is decided waits for the next. Whoever a block answers
-often has something to submit at once, which would just miss the next block, and take part in every second one only. So
-where little waits, a primary gives them a moment before it proposes: a quarter of what its last block took, within
-bounds. Where much waits there is nothing to gain, and when nothing was decided just now, nobody was answered. A class
-with a life on one event loop; times are seconds of its clock.
+Clients often submit again as soon as a block confirms their last transaction, and would just miss the next block.
+If few transactions are pending, the primary therefore waits for a quarter of its last block's duration, within
+limits. It does not wait if many are pending or no block was just committed. Times are event loop seconds.
 """
 
 from __future__ import annotations
@@ -14,13 +12,13 @@ from typing import Final
 SHARE: Final = 0.25
 WAIT_S_MIN: Final = 0.004
 WAIT_S_MAX: Final = 0.02
-"""The patience with a primary is thirty times as long."""
+"""A thirtieth of the view timeout."""
 ENOUGH_TRANSACTIONS: Final = 64
-"""A block with so many waits for nobody."""
+"""A proposal with this many transactions is not delayed."""
 
 
 class ProposalDelay:
-    """See the module."""
+    """Computes the proposal delay from the duration of the last block."""
 
     def __init__(self) -> None:
         self._committed_s: float | None = None
@@ -28,17 +26,17 @@ class ProposalDelay:
         self._took_s = 0.0
 
     def begun(self, now_s: float) -> None:
-        """A proposal of ours leaves."""
+        """Record that this node sent a proposal."""
         self._begun_s = now_s
 
     def committed(self, now_s: float) -> None:
-        """A block is durable, and its clients are answered."""
+        """Record that a block was committed."""
         if self._begun_s is not None:
             self._took_s = now_s - self._begun_s
         self._begun_s, self._committed_s = None, now_s
 
     def wait_s(self, now_s: float, transactions: int) -> float:
-        """How long a proposal should wait from now on, with so many transactions at hand; 0 where it should not."""
+        """Return how long to delay a proposal with this many pending transactions, or 0."""
         if self._committed_s is None or transactions >= ENOUGH_TRANSACTIONS:
             return 0.0
         due_s = self._committed_s + min(WAIT_S_MAX, max(WAIT_S_MIN, self._took_s * SHARE))

@@ -1,7 +1,7 @@
-"""The time for everything that is compared with others' time: this node's clock, or that of a quorum where the two
-differ, aged by the monotonic clock. Nothing that a wall clock said once is remembered.
+"""The node's corrected time: the local clock, or the quorum's time if they differ.
 
-Validators' clocks come with their answers to questions for the newest block (`freshness`).
+Readings are stored as offsets from the monotonic clock, never as wall times. Validators report their clocks in
+freshness responses (`freshness`).
 """
 
 from __future__ import annotations
@@ -18,15 +18,18 @@ _log = structlog.get_logger("consilium.clock")
 
 
 class _Reading(NamedTuple):
-    """A clock: what it is ahead of this process's monotonic one (ms), when this node's test clock was so far ahead."""
+    """A clock's offset from the local monotonic clock in milliseconds, and the test clock's offset when it was read."""
 
     ahead_ms: int
     test_ms: int
 
 
 class QuorumClock:
-    """See the module. `host_ms` is this host's clock, `test_ahead_ms` what of it is a test network's, `monotonic_s` the
-    clock that never jumps. Any thread may call `now_ms`, one the rest."""
+    """A clock corrected by the validator quorum.
+
+    `host_ms` is the host clock, and `test_ahead_ms` a test network's offset within it. Any thread may call
+    `now_ms`; only one may call the rest.
+    """
 
     def __init__(
         self, host_ms: Callable[[], int], test_ahead_ms: Callable[[], int], monotonic_s: Callable[[], float]
@@ -37,7 +40,7 @@ class QuorumClock:
         self._clocks: dict[bytes, _Reading] = {}
         self._middle: tuple[_Reading, _Reading] | None = None
         self.apart: Apart | None = None
-        """What is to be said of this node's clock."""
+        """The local clock's skew, if it is large enough to report."""
 
     def now_ms(self) -> int:
         """Milliseconds since 1970."""
@@ -46,21 +49,21 @@ class QuorumClock:
 
     @property
     def is_known(self) -> bool:
-        """Whether a quorum has told its time."""
+        """Whether a quorum has reported its time."""
         return self._middle is not None
 
     @property
     def host_ahead_ms(self) -> int:
-        """What this host's clock is ahead of the monotonic one: it changes where the clock jumps."""
+        """The host clock's offset from the monotonic clock. It changes if the host clock jumps."""
         return self._host_ms() - self._monotonic_ms()
 
     def hear(self, validator: bytes, time_ms: int, asked_s: float) -> None:
-        """A validator's clock was read on the way there and back: half way is as good a guess as any."""
+        """Record a validator's clock, assuming that it was read halfway through the round trip."""
         read_ms = int((asked_s + self._monotonic_s()) * 500)
         self._clocks[validator] = _Reading(time_ms - read_ms, self._test_ahead_ms())
 
     def learn(self, validators: ValidatorSet, known: Collection[bytes], *, counts_itself: bool) -> None:
-        """What time a quorum's clocks say, and how this one stands beside them. None but the `known` are remembered."""
+        """Recompute the quorum's time and the local skew, and discard readings from validators not in `known`."""
         self._clocks = {key: one for key, one in self._clocks.items() if key in known}
         others = [one for key, one in self._clocks.items() if key in validators]
         own, test_ms = _Reading(self.host_ahead_ms, self._test_ahead_ms()), self._test_ahead_ms()
@@ -76,7 +79,7 @@ class QuorumClock:
             _log.info("clock.agrees")
 
     def _read(self, clocks: Collection[_Reading]) -> list[int]:
-        """What clocks say by now."""
+        """Extrapolate clock readings to the present."""
         now_ms = self._monotonic_ms() + self._test_ahead_ms()
         return [clock.ahead_ms + now_ms - clock.test_ms for clock in clocks]
 

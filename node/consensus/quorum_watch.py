@@ -1,6 +1,6 @@
-"""Says for how many validators a node waits, whenever that changes, and once that they are there.
+"""Log which validators the node is waiting for, and when it reaches a quorum.
 
-The founders of a network start their nodes one after the other, and each wants to know whether it is theirs that hangs.
+Founders start their nodes one at a time, and need to know whether their own node is the problem.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from consilium.node.consensus.membership import needed
 from consilium.runtime.clock import monotonic_s
 
 PATIENCE_S: Final = 3.0
-"""Nodes that start together find each other within this."""
+"""The delay before the first warning. Nodes that start together connect within it."""
 
 _log = structlog.get_logger("consilium.node")
 
@@ -41,7 +41,7 @@ class QuorumWatch:
         self._said: int | None = None
 
     def look(self) -> None:
-        """To be called about once a second."""
+        """Check the quorum and log any change. Call this about once a second."""
         reachable, validators = self._reachable(), self._validators()
         least = needed(validators, validates=self._validates)
         about = {"reachable": reachable, "validators": len(validators.validators), "needed": least}

@@ -1,11 +1,11 @@
-"""Asking, at every start, what the other validators know; and answering those who ask.
+"""Run the restart check at every start, and answer other validators' checks.
 
-The rule is `consensus.restart`'s; this is its host: it asks whoever has not answered, again and again, verifies the
-answers in threads, and gives the replica its floor as soon as a quorum has answered. Until then the node follows and
-decides like any observer. Answering needs no memory of one's own: nodes that start together answer each other.
+`consensus.restart` defines the rule. This module polls validators, verifies their responses in threads, and gives
+the replica its voting floor once a quorum has responded. Until then, the node behaves like an observer. Answering
+needs no vote log, so nodes that start together can answer each other.
 
-A validator whose memory was gone says so on the ledger. That makes the two blocks which it must wait for, so that it
-votes again at once even on an idle chain; and everybody can see how often it happens.
+A validator that lost its vote log reports this on the ledger. That produces the two blocks that it must wait for,
+even on an idle chain, and makes such losses visible.
 """
 
 from __future__ import annotations
@@ -53,8 +53,10 @@ KINDS: Final = (Kind.STATUS_REQUEST, Kind.STATUS)
 
 ASK_EVERY_S: Final = 0.25
 GRACE_S: Final = 0.5
-"""Once a quorum has answered, connected validators that have not are given so long: a vote that only one of them heard
-is then found out too. Safety rests on the quorum alone."""
+"""Extra time for connected validators to respond after a quorum has, in case only one of them saw a vote.
+
+Safety depends only on the quorum.
+"""
 RETURN_PAUSE_S: Final = 1.0
 NONCE_BYTES: Final = 16
 ANSWER_EVERY_S: Final = 0.05
@@ -64,8 +66,11 @@ _log = structlog.get_logger("consilium.restart")
 
 
 class Restart:
-    """See the module. A node that does not validate answers others, and asks nothing. `submitter` says on the ledger
-    that a memory was gone, where the node has an institution's wallet."""
+    """Runs the restart check.
+
+    A non-validator only answers other nodes. `submitter`, if the node has a wallet, reports a lost vote log on the
+    ledger.
+    """
 
     def __init__(
         self,
@@ -98,10 +103,10 @@ class Restart:
         self._founding: Verdict | None = None
         self._answered_at: dict[bytes, float] = {}
         self.verdict: Verdict | None = None
-        """What was found, once it was."""
+        """The result of the check, or None while it is running."""
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`: whether this validator votes, and what its memory was worth at its start."""
+        """Return whether this validator votes and the condition of its vote log at startup, for `NodeApi.status`."""
         verdict = self.verdict
         return {
             "memory": None if verdict is None else verdict.memory.value,
@@ -111,7 +116,10 @@ class Restart:
 
     @property
     def silent(self) -> str:
-        """Why this validator says nothing at its height, for people; empty where it votes, or is none."""
+        """A message that explains why this validator is not voting.
+
+        It is empty if the node votes or is not a validator.
+        """
         context = self._executor.context
         if not self._validates or self._key not in context.validators:
             return ""
@@ -119,19 +127,22 @@ class Restart:
             needed = context.validators.quorum
             counted = sum(answer.remembers for answer in self._answers.values())
             return (
-                f"just started: {counted} of {needed} validators that remember, itself counted, have answered"
+                f"just started: {counted} of {needed} validators with an intact vote log, including this "
+                "one, have answered"
             )
         if context.height < self.verdict.floor:
-            return f"its memory was {self.verdict.memory.value}: it votes from height {self.verdict.floor} on"
+            return (
+                f"its vote log was {self.verdict.memory.value}: it votes from height {self.verdict.floor} on"
+            )
         return ""
 
     @property
     def remembers(self) -> bool:
-        """Whether this validator knows what it said, as far as its chain reaches."""
+        """Whether this validator has a vote log and its chain has reached that log's height."""
         return self._remembers(self._executor.store.tip.height)
 
     async def run(self) -> None:
-        """Ask until the rule is satisfied, and see to it that the silence ends; then rest, until cancelled."""
+        """Run the restart check and get the validator voting again, then idle until cancelled."""
         if self._validates:
             await self._compare()
         await asyncio.Event().wait()
@@ -148,8 +159,8 @@ class Restart:
         self.verdict = verdict
         _log.info("restart.memory", memory=verdict.memory.value, floor=verdict.floor, top=verdict.top)
         if self._promise is None:
-            # From here on there is a promise, even if nothing is ever said: a validator that was always outrun by the
-            # others must not be taken for one that lost its disk at its next start, and stay silent for it.
+            # Write an empty vote log entry now. Otherwise a validator that never got to vote would look as if it
+            # had lost its disk at the next start, and would abstain.
             await asyncio.to_thread(self._keeper.keep, no_promise(verdict.floor), nothing_held)
         self._inbox.vote_from(verdict.floor)
         if self._submitter is not None and verdict.memory in (Memory.STALE, Memory.LOST):
@@ -163,8 +174,10 @@ class Restart:
             self._outlet.send(peer, Kind.STATUS_REQUEST, body, Lane.VOTES)
 
     def _unheard(self, *, forgetful: bool = False) -> list[bytes]:
-        """Connected validators that have not answered, in the order of keys; on demand also those whose answer does not
-        count, for they may remember by now."""
+        """Return the connected validators that have not responded.
+
+        With `forgetful`, include those whose response did not count, because they may have recovered.
+        """
         asked = dict.fromkeys(
             key for validators in self._executor.coming_validators() for key in validators.keys
         )
@@ -177,7 +190,7 @@ class Restart:
         return unheard
 
     def _may_hear_more(self) -> bool:
-        """Whether to be patient for a moment, though a quorum has answered."""
+        """Return whether to wait briefly for more responses after reaching a quorum."""
         now_s = asyncio.get_running_loop().time()
         if self._patient_until_s is None:
             self._patient_until_s = now_s + GRACE_S
@@ -204,20 +217,22 @@ class Restart:
 
     async def _judge(self) -> Verdict | None:
         status = await asyncio.to_thread(self._status, self._nonce, self._key, [])
-        # The asker counts itself, whatever it remembers: the argument has it among the faulty.
+        # The requester always counts itself, because the safety argument treats it as one of the faulty nodes.
         self._answers[self._key] = Answer(status.header.height, tuple(status.said))
         verdict = judge(self._promise, self._answers, self._executor.coming_validators())
         if any(answer.said for answer in self._answers.values()):
             return verdict
-        # A quorum that knew of no block and of no vote of this validator has said enough: what is decided while more
-        # answers are waited for says nothing of its memory.
+        # A quorum that knew no block and no vote from this validator is conclusive. Blocks decided during the grace
+        # period say nothing about its vote log.
         if verdict is not None and verdict.memory is Memory.FOUNDING:
             self._founding = verdict
         return self._founding or verdict
 
     def _believed(self) -> tuple[ValidatorSet, ...]:
-        """Whose seals prove a tip: those sets, and the one that sealed this chain's own tip. Where the set changes at
-        the very next height nobody's tip is sealed by a newer one, and there may never be another block without us."""
+        """Return the validator sets that can certify a peer's tip: the upcoming sets and the one that signed the local
+        tip. If the set changes at the next height, no tip is signed by the new set, and the chain may be unable to
+        continue without this node.
+        """
         store = self._executor.store
         return (
             *self._executor.coming_validators(),
@@ -246,7 +261,9 @@ class Restart:
         self._outlet.send(peer, Kind.STATUS, codec.encode(status), Lane.VOTES)
 
     def _status(self, nonce: bytes, of: bytes, heard: list[Said]) -> Status:
-        """The tip, and the votes of `of` in what was heard, in the kept promise, and in the newest certificates."""
+        """Build a status with the tip and the votes of `of` from received messages, the vote log and recent
+        certificates.
+        """
         store = self._executor.store
         height = store.tip.height
         said = list(heard)
@@ -264,7 +281,7 @@ class Restart:
         return Status(nonce, store.header(height), store.certificate(height), remembers, latest(said))
 
     def _remembers(self, tip: int) -> bool:
-        """Whether this node knows what it said, and its chain is as high as whoever said that had it."""
+        """Return whether this node's vote log is reliable and its chain has reached that log's height."""
         if self.verdict is not None and self.verdict.memory is not Memory.INTACT:
             return tip + 1 >= self.verdict.floor
         return self._promise is not None and tip + 1 >= self._promise.height

@@ -1,9 +1,8 @@
-"""Watches which rules the institutions switch to: says on the ledger that this validator has them, or warns that it
-lacks them, and stops voting in time.
+"""Watch scheduled protocol upgrades: report on the ledger that this validator supports them, or warn and stop voting.
 
-A node that lacks rules that come into force can follow the chain up to their time and no further. Were it to vote until
-then, the others would count on a validator that stands still with the next block. So it stops a little before. It votes
-on where too few nodes have them: such a switch lapses, if the chain gets as far as its time.
+A node that lacks a version can follow the chain only until its activation. It stops voting shortly before, so that
+the others do not rely on a validator that is about to stall. It keeps voting if too few nodes support the upgrade,
+because the upgrade then lapses once the chain reaches its time.
 """
 
 from __future__ import annotations
@@ -25,16 +24,19 @@ from consilium.node.mempool.submitter import Submitter
 
 LOOK_S: Final = 2.0
 SILENT_BEFORE_MS: Final = 60_000
-"""So long before the time of rules that it lacks, a validator stops voting."""
+"""How long before an unsupported version's activation a validator stops voting."""
 WARNED_EVERY_LOOKS: Final = 1_800
-"""While rules are missing, one of so many looks says so in the log: about once an hour."""
+"""The number of checks between warnings about a missing version, which is about an hour."""
 HAVING: Final = (OK, "rules.equipped_already")
 
 _log = structlog.get_logger("consilium.rules")
 
 
 class RuleWatch:
-    """See the module. `run` is a task of the node; `stop_voting` is called in time, and again until the end."""
+    """A background task that watches upgrades.
+
+    It calls `stop_voting` repeatedly once an unsupported one is imminent.
+    """
 
     def __init__(
         self,
@@ -58,20 +60,20 @@ class RuleWatch:
         self._look_s = look_s
         self._looks = self._warns_at = 0
         self._said: set[tuple[Rules, int]] = set()
-        """With their times: what lapsed and is proposed again wants to be told again."""
+        """The upgrades already reported, with their times, so that a re-proposed upgrade is reported again."""
         self._is_silent = False
         self._in_force: tuple[Rules, ...] = ()
         self.missing: list[Switch | Switched] = []
-        """Accepted rules that this program lacks, as of the last look, in the order of their times."""
+        """The approved versions that this program lacks, as of the last check, in order of activation."""
 
     async def run(self) -> None:
-        """Look again and again, until cancelled."""
+        """Check periodically until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(self._look_s)
 
     async def look(self) -> None:
-        """Look once: say what this validator has, warn of what it lacks."""
+        """Report the pending upgrades that this validator supports, and warn about the others."""
         tip_ms = self._tip_ms()
         state = self._state()
         self._in_force, past, waiting = await asyncio.to_thread(_read, state, tip_ms)
@@ -92,8 +94,9 @@ class RuleWatch:
                 await self._say(one)
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`, as of the last look: what is in force, the newest that this program has, and what is in
-        force or to come that it lacks."""
+        """Return the active, newest supported and missing contract versions as of the last check, for
+        `NodeApi.status`.
+        """
         return {
             "in_force": {one.name: one.version for one in self._in_force},
             "ready": {name: max(versions) for name, versions in self._book.versions().items()},
@@ -110,18 +113,18 @@ class RuleWatch:
                 name=first.name,
                 version=first.version,
                 from_time=datetime.fromtimestamp(first.from_ms / 1000, UTC).isoformat(timespec="seconds"),
-                remedy="install a version of Consilium that has them before that time: "
-                "`consilium governance rules` shows which nodes lack it",
+                remedy="install a version of Consilium that supports this upgrade before that time; `consilium "
+                "governance rules` shows which nodes lack it",
             )
 
     def _fall_silent(self, switch: Switch | Switched) -> None:
         if not self._is_silent:
             _log.error("rules.stops_voting", name=switch.name, version=switch.version)
         self._is_silent = True
-        self._stop_voting()  # again at each look: a validator that has just started is let speak in between
+        self._stop_voting()  # Repeat on every check, because the restart check may re-enable voting.
 
     async def _say(self, switch: Switch) -> None:
-        """That this validator has them: once for each switch, unless the ledger has no word of it after all."""
+        """Report once per upgrade that this validator supports it, and retry if the ledger did not record that."""
         told = switch.rules, switch.from_ms
         if self._submitter is None or self._key in switch.equipped or told in self._said:
             return
@@ -135,5 +138,5 @@ class RuleWatch:
 
 
 def _read(state: StateReader, tip_ms: int) -> tuple[tuple[Rules, ...], list[Switched], list[Switch]]:
-    """The rules in force, the switches whose time has come, and those whose time is to come. Blocks for the disk."""
+    """Read the active versions and the past and pending upgrades. Blocks on disk I/O."""
     return rules.in_force(state, tip_ms), rules.past(state, tip_ms), rules.waiting(state, tip_ms)

@@ -1,6 +1,6 @@
-"""Where a validator's node stands that does not validate: removed by the institutions, or never accepted.
+"""Explain why a validator node is outside the validator set: it was removed, or was never accepted.
 
-The others hang up on it, which alone looks like a broken network. What it has of the chain tells why.
+Peers disconnect such a node, which looks like a network failure. Its local chain gives the real reason.
 """
 
 from __future__ import annotations
@@ -14,19 +14,23 @@ from consilium.contracts.network.ballot import newest_key
 from consilium.node.consensus.executor import Executor
 
 REMOVED: Final = (
-    "the institutions removed this node from the validators at height {height}: ask them why; it can come back by "
-    "another vote, `consilium governance propose --add-validator`, with a new key if a fault of this one is proved"
+    "the institutions removed this node from the validators at height {height}. Ask them why. A new vote "
+    "can readmit it (`consilium governance propose --add-validator`); after a proven fault, it needs a new "
+    "key"
 )
 UNKNOWN: Final = (
-    "this node is no validator yet: the institutions vote on it (`consilium governance list` at one of theirs shows "
-    "where that stands)"
+    "this node is not a validator yet: the institutions must vote on it (run `consilium governance list` on "
+    "a member's node to see the vote)"
 )
 
 _log = structlog.get_logger("consilium.node")
 
 
 class Standing:
-    """See the module. `told` is why this node does not vote, for people; empty where it does, or is an observer."""
+    """Tracks this node's validator status.
+
+    `told` explains why it does not vote, and is empty for a voter or an observer.
+    """
 
     def __init__(self, key: bytes, executor: Executor, *, validates: bool) -> None:
         self._key = key
@@ -36,10 +40,10 @@ class Standing:
         self.is_removed = False
 
     def look(self) -> None:
-        """Read it anew from the state: when the node starts, and when members may have changed."""
+        """Reload the status from state. Call this at startup and after membership changes."""
         state = self._executor.store.state
         before, self.told, self.is_removed = self.told, "", False
-        # A key that was replaced is no removal: the validator goes on with its newest one.
+        # A key rotation is not a removal, because the validator continues with its newest key.
         if not self._validates or newest_key(state, self._key) in governance.next_validators(
             state, self._executor.context.validators
         ):

@@ -1,1 +1,1 @@
-"""A custodian's work: keeping envelopes and shares, obeying decisions, erasing, and attesting to both."""
+"""Record custody: storing envelopes and key shares, releasing and erasing them, and attesting to both."""

@@ -1,12 +1,12 @@
-"""The custodian: keeps envelopes and shares of compartment secrets, and obeys committed decisions.
+"""The custodian, which stores envelopes and key shares and releases them according to committed access decisions.
 
-It never decides. It releases what a committed *allow* names, and only while the decision still stands: in a state
-that the next header has certified, on a tip that a quorum has just confirmed, within the window, with the reader's key,
-credential, the consent and the compartment's epoch as they were. What was never decided is never released, so the
-log comes first by construction. What it releases it writes to its journal first, and attests on the ledger
-(`release_reporter`): so the accounting shows what was released beside what was decided.
+It makes no decisions itself. It releases only what a committed *allow* verdict names, and only while that remains
+valid: the decision is certified by the next header, a quorum has just confirmed the tip, the window is open, and
+the reader's key, credential, consent and the compartment's epoch are unchanged. Every release is therefore logged
+first. The custodian also journals each release and attests it on the ledger (`release_reporter`), so the accounting
+of disclosures shows both decisions and releases.
 
-Shares are stored as they came: sealed to the institution's encryption key, so the disk holds no share in the clear.
+Key shares are stored as received, encrypted for the institution's key.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ SHARES_CACHED_MAX: Final = 4_096
 
 
 class Ledger(Protocol):
-    """What the custodian reads of the chain. Methods block: they run in a thread."""
+    """The chain data that the custodian reads. Methods block, so call them in a thread."""
 
     def tip(self) -> Header:
         """The newest committed header."""
@@ -79,7 +79,7 @@ class Ledger(Protocol):
         ...
 
     def certified(self, key: bytes) -> bytes | None:
-        """The value under a key, or None, proved against the state root that the newest header certifies."""
+        """Return the value under a key, or None, verified against the newest header's state root."""
         ...
 
     def records_in(self, patient: bytes, compartment: bytes) -> Iterable[bytes]:
@@ -88,7 +88,7 @@ class Ledger(Protocol):
 
 
 class ShareStore(Protocol):
-    """Sealed parcels by compartment and epoch, durable when `put_share` returns."""
+    """Stores encrypted key shares by compartment and epoch. `put_share` is durable on return."""
 
     def put_share(self, compartment: bytes, epoch: int, parcel: bytes) -> None: ...
 
@@ -98,14 +98,14 @@ class ShareStore(Protocol):
 
 
 class Envelopes(Protocol):
-    """The vault, as the custodian reads it."""
+    """Read access to the envelope vault."""
 
     def get(self, digest: bytes) -> bytes | None: ...
 
 
 @runtime_checkable
 class EnvelopesInPieces(Protocol):
-    """A vault that gives envelopes of any size, as `storage.vault.port.EnvelopeStore` does."""
+    """A vault that serves envelopes of any size in chunks, like `storage.vault.port.EnvelopeStore`."""
 
     def piece(self, digest: bytes, number: int) -> bytes | None: ...
 
@@ -113,7 +113,7 @@ class EnvelopesInPieces(Protocol):
 
 
 class ReleasedFile(NamedTuple):
-    """A partial for one record, sealed to the request's key, and which envelope of the vault it opens."""
+    """One record's partial decryption, encrypted for the request's key, with its envelope's digest and size."""
 
     sealed_partials: bytes
     envelope: bytes
@@ -121,31 +121,34 @@ class ReleasedFile(NamedTuple):
 
 
 class OpenedShares:
-    """Shares that were opened, in memory: also given to who erases them. Of any thread."""
+    """A thread-safe in-memory cache of decrypted key shares. The eraser also removes entries from it."""
 
     def __init__(self) -> None:
         self._opened: dict[tuple[bytes, int], ShareParcel] = {}
         self._lock = threading.Lock()
 
     def get(self, compartment: bytes, epoch: int) -> ShareParcel | None:
-        """What a share was opened to, if that is remembered."""
+        """Return a cached share, or None."""
         return self._opened.get((compartment, epoch))
 
     def remember(self, compartment: bytes, epoch: int, parcel: ShareParcel) -> None:
-        """Keep it; the oldest goes where too many are kept."""
+        """Cache a share, evicting the oldest if the cache is full."""
         with self._lock:
             if len(self._opened) >= SHARES_CACHED_MAX:
                 self._opened.pop(next(iter(self._opened)))
             self._opened[(compartment, epoch)] = parcel
 
     def forget(self, compartment: bytes, epoch: int) -> None:
-        """The share is erased."""
+        """Remove an erased share from the cache."""
         with self._lock:
             self._opened.pop((compartment, epoch), None)
 
 
 class Custodian:
-    """See the module. Methods block for disk and curve arithmetic (0.5 ms a record): call them from a thread."""
+    """Releases records on committed decisions.
+
+    Methods block on disk and cryptography (0.5 ms a record), so use a thread.
+    """
 
     def __init__(
         self,
@@ -161,14 +164,17 @@ class Custodian:
         opened: OpenedShares | None = None,
         require_current: Callable[[int], None] | None = None,
     ) -> None:
-        """`require_current` refuses a tip of this height where a quorum has not confirmed it a moment ago. Without it
-        the tip's time is held against the clock, which then must be right: give it where you can."""
+        """`require_current` rejects a tip that a quorum has not recently confirmed.
+
+        Pass it if possible; without it, the tip's time is compared with the local clock, which must then be
+        correct.
+        """
         self._wallet = wallet
         self._chain_id = chain_id
         self._ledger = ledger
         self._shares = shares
         self._envelopes = envelopes
-        # Asked once: to hold an object against a protocol takes longer than to read an envelope.
+        # Check once, because a runtime protocol check takes longer than reading an envelope.
         self._pieces = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
         self._journal = journal
         self._staleness_max_ms = staleness_max_ms
@@ -177,26 +183,26 @@ class Custodian:
         self._require_current = require_current or self._require_recent
 
     def deposit(self, parcel: bytes) -> None:
-        """Take a share, if the chain says it is this institution's and it lies on the committed polynomial.
+        """Store a key share, if the chain assigns it to this institution and it matches the committed polynomial.
 
-        Durable on return. Raises Refused `custodian.not_ours` and as `sharing.open_parcel`.
+        It is durable on return. Raises Refused `custodian.not_ours`, and the errors of `sharing.open_parcel`.
         """
         if len(parcel) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
-            raise Refused("codec.oversized", f"a parcel has at most {PARCEL_BYTES_MAX} bytes")
+            raise Refused("codec.oversized", f"an encrypted key share has at most {PARCEL_BYTES_MAX} bytes")
         claimed = codec.decode(
             boxes.open_sealed(self._wallet.encryption, parcel), ShareParcel, PARCEL_BYTES_MAX
         ).key
         opened = self._open(parcel, claimed.compartment, claimed.epoch)
         place = (claimed.compartment, claimed.epoch)
         if self._opened.get(*place) == opened and self._shares.share(*place) is not None:
-            return  # anybody may deposit: what is kept already costs no write
+            return  # Deposits are unauthenticated, so a duplicate must not cost a write.
         self._shares.put_share(claimed.compartment, claimed.epoch, parcel)
         self._opened.remember(claimed.compartment, claimed.epoch, opened)
 
     def check_conditions(self, consent: bytes, sealed: bytes) -> None:
-        """Check that a committed consent names these conditions, and that they are sealed to this institution.
+        """Check that a committed consent references these conditions and that this institution can decrypt them.
 
-        Raises Refused `consent.unknown`, and as `open_conditions`.
+        Raises Refused `consent.unknown`, and the errors of `open_conditions`.
         """
         granted = CONSENTS.get(self._ledger.tip_state(), consent)
         if granted is None or granted.obligations is None:
@@ -211,13 +217,15 @@ class Custodian:
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
     ) -> Released:
-        """Obey the decision of an operation, from the place `start` on: a page of it. `signature` is over
-        `release_digest`, by the key that asked.
+        """Release one page of an access decision's records, from position `start`.
 
-        What goes out is in the journal, durable, on return. Raises Refused: `custodian.stale`, `custodian.no_decision`,
-        `custodian.bad_signature`, `custodian.nothing_allowed`, `custodian.untold`, and where nothing at all can be
-        released for one reason, that: `custodian.not_ours`, `custodian.no_share`, `custodian.no_conditions`, `vault.*`,
-        and the codes of `access.still_stands`.
+        `signature` is the requester's signature over `release_digest`. The release is durably journalled before
+        returning.
+
+        Raises Refused `custodian.stale`, `custodian.no_decision`, `custodian.bad_signature`,
+        `custodian.nothing_allowed` or `custodian.untold`. If a single reason blocks every record, it raises that:
+        `custodian.not_ours`, `custodian.no_share`, `custodian.no_conditions`, `vault.*`, or a code of
+        `access.still_stands`.
         """
         decision, state, now_ms = self._obeyed(transaction, operation, signature)
         page = self._page(decision, state, now_ms, start, envelope_bytes_max)
@@ -227,14 +235,16 @@ class Custodian:
     def release_file(
         self, transaction: bytes, operation: int, signature: bytes, identifier: bytes
     ) -> ReleasedFile:
-        """As `release`, of one record whose envelope is handed out in pieces, however long it is.
+        """Release one record whose envelope is streamed in chunks. Raises the same errors as `release`.
 
-        Who reads it holds these against the anchor: here the envelope's head alone is looked at, which is what the
-        partial depends on. Raises as `release`.
+        Only the envelope's head is checked here, because the partial decryption depends on it. The reader verifies
+        the chunks against the anchor.
         """
         decision, state, now_ms = self._obeyed(transaction, operation, signature)
         record, erased = records.known_record(state, identifier)
-        problem = Refused("access.not_allowed", f"the decision does not open record {identifier.hex()}")
+        problem = Refused(
+            "access.not_allowed", f"the access decision does not cover record {identifier.hex()}"
+        )
         for index, verdict in enumerate(decision.verdicts):
             if record is None or not access.opens(verdict, record, identifier):
                 continue
@@ -265,28 +275,28 @@ class Custodian:
     def _obeyed(
         self, transaction: bytes, operation: int, signature: bytes
     ) -> tuple[Decision, StateReader, int]:
-        """The decision that a reader holds up, the state to hold it against, and the time. Raises as `release`."""
+        """Validate a release request, and return its decision, the state to check it against, and the time."""
         tip = self._ledger.tip()
         agreed_ms: int | None = getattr(self._ledger, "agreed_ms", None)
         now_ms = self._clock_ms() if agreed_ms is None else agreed_ms
-        if agreed_ms is None:  # else the ledger itself was confirmed by a quorum, which said what time it is
+        if agreed_ms is None:  # Otherwise a quorum has already confirmed the ledger view and the time.
             self._require_current(tip.height)
         decision = self._decision(transaction, operation)
         if not verify(decision.key, release_digest(self._chain_id, transaction, operation), signature):
             raise Refused("custodian.bad_signature")
         if not any(verdict.allow for verdict in decision.verdicts):
             raise Refused("custodian.nothing_allowed", ", ".join(v.basis for v in decision.verdicts))
-        # What ended since the decision counts, even where the next header has not certified it yet.
+        # Honour revocations since the decision, even if the next header has not certified them yet.
         now_ms, state = max(now_ms, tip.time_ms), self._ledger.tip_state()
         problem = identity.standing(state, self._wallet.identity)
         if problem is not None:
-            raise Refused(problem, "this custodian could not attest what it releases")
+            raise Refused(problem, "this custodian would not be able to attest the release")
         return decision, state, now_ms
 
     def _given(
         self, page: Page, transaction: bytes, operation: int, decision: Decision, now_ms: int
     ) -> Released:
-        """What leaves, once the journal has it."""
+        """Journal a page, and return it encrypted for the requester."""
         self._journal.note(list(page.notes(transaction, operation, decision, now_ms)))
         answer = Release(RELEASE_VERSION, transaction, tuple(page.partials))
         sealed = seal_release(answer, decision.ephemeral)
@@ -294,23 +304,23 @@ class Custodian:
 
     @property
     def compartments(self) -> int:
-        """Of how many compartments shares are kept, of whichever epochs."""
+        """The number of compartments with at least one stored key share."""
         return self._shares.compartment_count()
 
     @property
     def untold(self) -> int:
-        """On how many verdicts the ledger has not been told of everything that was released here."""
+        """The number of verdicts with releases that are not yet attested on the ledger."""
         return self._journal.waiting
 
     @property
     def untold_since_ms(self) -> int | None:
-        """When the oldest of these left this node, by its clock; None where the ledger has been told of all."""
+        """The local time of the oldest unattested release, or None if there is none."""
         return self._journal.waiting_since_ms
 
     def _require_recent(self, height: int) -> None:
         tip, now_ms = self._ledger.tip(), self._clock_ms()
         if abs(now_ms - tip.time_ms) > self._staleness_max_ms:
-            # A clock that lags behind the chain so far could not tell an old tip from a fresh one.
+            # A clock that is this far behind the chain cannot distinguish an old tip from a fresh one.
             raise Refused("custodian.stale", f"the newest block is {(now_ms - tip.time_ms) // 1000} s old")
 
     def _decision(self, transaction: bytes, operation: int) -> Decision:
@@ -342,9 +352,9 @@ class Custodian:
     def _fill(
         self, page: Page, index: int, begin: int, decision: Decision, state: StateReader, now_ms: int
     ) -> bool:
-        """Put a verdict's records into the page, from the place `begin` on; False where it is full.
+        """Add a verdict's records to the page from position `begin`. Return False if the page is full.
 
-        Raises Refused with the reason where the verdict as a whole cannot be obeyed here.
+        Raises Refused if the whole verdict cannot be served here.
         """
         verdict = decision.verdicts[index]
         named = islice(self._named(verdict), begin, RELEASED_RECORDS_MAX)
@@ -380,9 +390,9 @@ class Custodian:
         now_ms: int,
         conditions: dict[bytes, Conditions] | None,
     ) -> bool:
-        """Put a record into the page, if it is this custodian's to release; False where it has no room left.
+        """Add a record to the page if this custodian holds it. Return False if the page has no space.
 
-        Raises Refused with the reason where the record cannot be released.
+        Raises Refused if the record cannot be released.
         """
         if _is_of_others(state, identifier, page.kept):
             return True
@@ -393,7 +403,7 @@ class Custodian:
         if not self._keeps(record, page.kept):
             return True
         if erased and verdict.records is None:
-            return True  # a compartment is what is visible in it
+            return True  # A compartment-wide verdict silently omits erased records.
         if erased:
             raise Refused("erasure.erased", f"record {identifier.hex()}")
         context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
@@ -401,7 +411,7 @@ class Custodian:
             envelope = self._whole(record.envelope, page.envelope_bytes_max)
         except Refused as refusal:
             if refusal.code == "vault.oversized" and conditions is not None:
-                # What the patient's conditions withhold is not named, be it large or small.
+                # Never mention a record that the patient's conditions withhold, whatever its size.
                 head, _ = self._head(record)
                 if not self._permits(head, context, decision, verdict, state, now_ms, conditions):
                     return True
@@ -418,7 +428,7 @@ class Custodian:
         return True
 
     def _whole(self, digest: bytes, bytes_max: int) -> bytes | None:
-        """An envelope in memory. Raises Refused `vault.oversized` for one that comes in pieces, and as the vault."""
+        """Read a whole envelope. Raises Refused `vault.oversized` if it must be streamed, and the vault's errors."""
         if self._pieces is not None:
             size = self._pieces.size(digest)
             if size is not None and size > bytes_max:
@@ -426,9 +436,9 @@ class Custodian:
         return self._envelopes.get(digest)
 
     def _head(self, record: records.Record) -> tuple[EnvelopeHead, int]:
-        """An envelope's head, and the whole envelope's length. Raises Refused `vault.unknown`, `vault.oversized`."""
+        """Return an envelope's head and total length. Raises Refused `vault.unknown`, `vault.oversized`."""
         if self._pieces is None:
-            raise Refused("vault.oversized", "this custodian's vault gives no pieces")
+            raise Refused("vault.oversized", "this custodian's vault does not support streaming")
         size = self._pieces.size(record.envelope)
         beginning = self._pieces.piece(record.envelope, 0)
         if size is None or beginning is None:
@@ -445,7 +455,7 @@ class Custodian:
         now_ms: int,
         conditions: dict[bytes, Conditions] | None,
     ) -> bool:
-        """Whether the patient's conditions, where there are any, let this very record go."""
+        """Return whether the patient's consent conditions, if any, permit releasing this record."""
         if conditions is None:
             return True
         header = open_header_as_custodian(head, context, self._wallet.encryption)
@@ -455,9 +465,9 @@ class Custodian:
     def _conditions(
         self, state: StateReader, decision: Decision, verdict: Verdict, now_ms: int
     ) -> dict[bytes, Conditions] | None:
-        """The patient's conditions that the verdict depends on now, opened; None where it depends on none.
+        """Return the decrypted consent conditions that the verdict depends on, or None if there are none.
 
-        Raises Refused `custodian.no_conditions` where they are not kept here: nothing is released on a guess.
+        Raises Refused `custodian.no_conditions` if they are not stored here, so that the release fails closed.
         """
         owed = access.owed_conditions(state, decision, verdict, now_ms)
         if not owed:
@@ -471,7 +481,7 @@ class Custodian:
         return opened
 
     def _keeps(self, record: records.Record, known: dict[tuple[bytes, int], bool]) -> bool:
-        """Whether this institution is a custodian of the record's compartment in its epoch; others release the rest."""
+        """Return whether this institution is a custodian of the record's compartment and epoch."""
         place = (record.compartment, record.epoch)
         if place not in known:
             number = records.epoch_bytes(record.epoch)
@@ -498,7 +508,7 @@ class Custodian:
         return opened
 
     def _open(self, parcel: bytes, compartment: bytes, number: int) -> ShareParcel:
-        """Key and index come from committed state, never from whoever brought the parcel."""
+        """Decrypt and verify a key share. The key and index come from committed state, never from the depositor."""
         epoch = None
         if number <= records.EPOCH_MAX:
             epoch = records.EPOCHS.get(
@@ -512,8 +522,11 @@ class Custodian:
 
 
 def _is_of_others(state: StateReader, identifier: bytes, kept: dict[tuple[bytes, int], bool]) -> bool:
-    """Whether a record is in a compartment that was found not to be kept here. Most of a chart is, for a custodian of
-    its sensitive classes alone, and this is one look at the state where `known_record` takes several."""
+    """Return whether a record is in a compartment already known to be held elsewhere.
+
+    This is the common case for a custodian of sensitive categories only, and needs one state read where
+    `known_record` needs several.
+    """
     if all(kept.values()):
         return False
     record = records.RECORDS.get(state, identifier)

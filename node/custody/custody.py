@@ -1,8 +1,8 @@
-"""What an institution's node keeps for its patients and gives by decision, as one thing.
+"""Assemble a node's custody components.
 
-The *replicator* follows the chain and fetches what is missing, the *eraser* destroys and attests, the *custodian* obeys
-decisions, and the *release reporter* tells the ledger of it. Everybody else is given the stores behind a guard: what is
-erased is not there. A node without an institution's wallet (an observer) follows and destroys, and that is all.
+The *replicator* follows the chain and fetches missing envelopes, the *eraser* deletes and attests, the *custodian*
+releases records, and the *release reporter* attests releases. All other code accesses the stores through a guard
+that hides erased data. A node without an institution wallet (an observer) only follows the chain and erases.
 """
 
 from __future__ import annotations
@@ -35,15 +35,17 @@ from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import LetterIndex
 
 LOOK_S: Final = 2.0
-"""So often it is looked whether other shares are kept."""
+"""The interval between checks for changes in the stored key shares."""
 
 __all__: Final = ["KINDS", "Custody", "CustodyLimits", "CustodyStores"]
 
 
 @dataclass(frozen=True, slots=True)
 class CustodyStores:
-    """What is kept on disk. `index` has what the chain anchors, and which erasures are still to be attested; `letters`
-    says which of the vault's envelopes are sealed letters."""
+    """The custody stores. `index` holds the anchored digests and pending erasure attestations.
+
+    `letters` identifies the envelopes that are private data.
+    """
 
     vault: EnvelopeStore
     shares: ShareVault
@@ -54,16 +56,20 @@ class CustodyStores:
 
 @dataclass(frozen=True, slots=True)
 class CustodyLimits:
-    """The vault keeps for `grace_ms` what nothing anchors. On an older tip than `staleness_max_ms` nothing is given."""
+    """Custody time limits. Unanchored envelopes are kept for `grace_ms`.
+
+    Nothing is released on a tip older than `staleness_max_ms`.
+    """
 
     grace_ms: int
     staleness_max_ms: int
 
 
 class Custody:
-    """See the module. `vault` is for everybody else on this node, as is `custodian`, None without a wallet.
+    """The node's custody facade. Other components use `vault` and `custodian`, which is None without a wallet.
 
-    `key` is this node's. `clear_beside` removes what is kept of erased patients elsewhere, such as emergency summaries.
+    `key` is this node's key. `clear_beside` removes erased patients' data from other stores, such as emergency
+    summaries.
     """
 
     def __init__(
@@ -137,40 +143,40 @@ class Custody:
 
     @property
     def current(self) -> bool:
-        """Whether this node has followed the chain to where the network is, since it began."""
+        """Whether this node has caught up with the network since it started."""
         return self._replicator.current
 
     @property
     def unattested(self) -> int:
-        """How many erasures are applied here and still to be attested."""
+        """The number of erasures that are applied here but not yet attested."""
         return self._eraser.unattested
 
     @property
     def erasing_problem(self) -> str:
-        """Why erasures cannot be attested for now; empty where nothing hinders it."""
+        """The reason why erasures cannot currently be attested, or an empty string."""
         return self._eraser.problem
 
     @property
     def alone(self) -> int:
-        """How many of the compartments kept here this custodian can read by itself."""
+        """The number of compartments that this custodian can decrypt without other custodians."""
         return self._readable_alone.count
 
     def tip_claimed(self, peer: bytes, height: int) -> None:
-        """A peer says how far it is."""
+        """Record a peer's announced height."""
         self._replicator.tip_claimed(peer, height)
 
     def released(self, outcome: str) -> None:
-        """The custodian was asked to release something: "ok", or the code of the refusal."""
+        """Record the outcome of a release request: "ok" or an error code."""
         self._metrics.released(outcome)
         if self._release_reporter is not None:
             self._release_reporter.look()
 
     async def confirm(self) -> None:
-        """Before a release: this node has every block that was decided by now. Raises Refused `custodian.stale`."""
+        """Confirm before a release that this node has every decided block. Raises Refused `custodian.stale`."""
         await self._freshness.confirm()
 
     async def witnesses(self, nonce: bytes) -> list[bytes]:
-        """What validators answer to a question for their newest block, signed and encoded: for other custodians."""
+        """Return validators' signed and encoded freshness responses, for custodians without a node."""
         return [codec.encode(one) for one in await self._freshness.witnesses(nonce)]
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
@@ -178,7 +184,7 @@ class Custody:
         await self._replicator.handle(peer, kind, body)
 
     def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """What runs for as long as the node does, by name. Each may fail without the others."""
+        """Return the background tasks by name. Each can fail independently."""
         parts: dict[str, Callable[[], Awaitable[None]]] = {
             "replication": self._replicator.run,
             "eraser": self._eraser.run,
@@ -191,7 +197,7 @@ class Custody:
 
 
 class ReadableAlone:
-    """Compartments whose shares are kept here and whose secret takes one share (k = 1): the status warns of them."""
+    """Counts the compartments held here whose threshold is one share (k = 1), for a status warning."""
 
     def __init__(self, shares: ShareVault, state: Callable[[], StateReader]) -> None:
         self._shares = shares
@@ -200,14 +206,14 @@ class ReadableAlone:
         self.count = 0
 
     async def run(self) -> None:
-        """Count them whenever other shares are kept, until cancelled."""
+        """Recount whenever the stored shares change, until cancelled."""
         while True:
             if self._shares.changes != self._counted_changes:
                 await asyncio.to_thread(self.look)
             await asyncio.sleep(LOOK_S)
 
     def look(self) -> None:
-        """Count them, if other shares are kept than when they were counted. Blocks for the disk."""
+        """Recount if the stored shares have changed. Blocks on disk I/O."""
         if self._shares.changes == self._counted_changes:
             return
         self._counted_changes = self._shares.changes

@@ -1,9 +1,8 @@
-"""Destroys what the ledger says is erased: envelopes, shares, sealed conditions; then attests to it.
+"""Delete the envelopes, key shares and consent conditions that the ledger has erased, then attest to it.
 
-`apply` runs as the replicator follows the chain, before anything that follows is looked at: tombstones and deletions
-are one synced write. `settle` sees that the deleted bytes have left the files of the stores; only then does the
-institution attest, under its own key, that it has destroyed what it had. All of it can be done twice, and is, after a
-crash.
+`apply` runs as the replicator follows the chain, before later events, and writes tombstones and deletions in one
+synced write. `settle` ensures that the deleted bytes have left the stores' files. Only then does the institution
+sign an attestation. Every step is idempotent and is repeated after a crash.
 """
 
 from __future__ import annotations
@@ -44,18 +43,18 @@ ERASED_AT_ONCE: Final = 1_000
 BACKOFF: Final = Retry(first_s=2.0, max_s=30.0)
 """The pause between rounds. It grows while a deletion fails, because each round repeats every deletion."""
 SHARES_ROUNDS: Final = 1_800
-"""All shares are looked at in the first of so many rounds: about hourly, and at the start."""
+"""The number of rounds between scans of all key shares, which is about an hour. The first scan runs at startup."""
 IDLE_ROUNDS: Final = 300
-"""What nobody ordered to be erased leaves the disk in every so many rounds."""
+"""The number of rounds between scrubs of data that was deleted without an erasure order."""
 WAITING: Final = ("patients.directory_unusable", "receiving.full", "receiving.unusable", "vault.unavailable")
-"""Why nothing is attested for now: somebody has to see to it, and the node goes on."""
+"""The errors that pause attestation until the operator fixes them. The node keeps running."""
 SETTLED: Final = ("ok", "erasure.attested_already")
 
 _log = structlog.get_logger("consilium.eraser")
 
 
 class Shares(Protocol):
-    """A custodian's shares, as far as they are erased."""
+    """The key share operations that erasure needs."""
 
     def places(self, compartment: bytes) -> list[int]: ...
 
@@ -67,11 +66,10 @@ class Shares(Protocol):
 
 
 class Eraser:
-    """See the module. `institution` is this node's, None where it attests nothing (an observer). Methods that are no
-    coroutines block for the disk: call them from a thread.
+    """Applies and attests erasures. Synchronous methods block on disk I/O, so call them in a thread.
 
-    `forget_share` drops what memory has of a share, `clear_beside` removes what is kept of erased patients elsewhere,
-    such as emergency summaries. Without a `submitter` nothing is attested.
+    `institution` is None for an observer, and nothing is attested without a `submitter`. `forget_share` evicts a
+    share from memory. `clear_beside` removes erased patients' data from other stores, such as emergency summaries.
     """
 
     def __init__(
@@ -97,7 +95,7 @@ class Eraser:
         self._forget_share = forget_share
         self._clear_beside = clear_beside
         self._erased, self._scrubbed = 1, 0
-        """How often something was erased, and what of it has left the files; at the start a crash may lie between."""
+        """Counters of erasures and of scrubbed erasures. They start unequal, in case a crash interrupted a scrub."""
         self._rounds = 0
         self._failures = 0
         self._problem = ""
@@ -105,13 +103,13 @@ class Eraser:
     # ---- destroying
 
     def apply(self, told: Erased) -> None:
-        """Destroy what a carried-out erasure names, and what it covers."""
+        """Delete everything that an executed erasure names or covers."""
         digests = list(told.envelopes)
         if told.records is None:
             digests += self._covered(told.patient)
             if told.compartment is None:
                 digests += self._beside(told.patient)
-                self._erased += 1  # something may be kept beside of a patient without any record
+                self._erased += 1  # Other stores may hold data about a patient who has no records.
         count = self.destroy(digests)
         shares = self._erase_shares(told)
         erasure = ERASURES.get(self._chain.state, told.erasure)
@@ -120,7 +118,7 @@ class Eraser:
         _log.info("vault.erased", erasure=told.erasure.hex(), envelopes=count, shares=shares)
 
     def destroy(self, digests: Sequence[bytes]) -> int:
-        """Delete envelopes for good. Returns how many were here."""
+        """Permanently delete envelopes, and return how many were stored here."""
         count = 0
         for start in range(0, len(digests), ERASED_AT_ONCE):
             count += self._vault.erase(digests[start : start + ERASED_AT_ONCE])
@@ -128,7 +126,7 @@ class Eraser:
         return count
 
     def sweep(self) -> None:
-        """Destroy whatever the index knows and the state says is erased."""
+        """Delete every indexed envelope that the state marks as erased."""
         state, after = self._chain.state, b""
         while page := self._index.anchored(after, INDEX_PAGE):
             after = page[-1][0]
@@ -136,7 +134,7 @@ class Eraser:
             self.destroy([one for one, record in found if record and records.is_erased(state, record)])
 
     def _covered(self, patient: bytes) -> Iterator[bytes]:
-        """Digests of the patient's records that are erased now and that this node may have."""
+        """Yield the digests of the patient's erased records that this node may hold."""
         state = self._chain.state
         for identifier in self._recorded(patient):
             record = records.RECORDS.get(state, identifier)
@@ -156,7 +154,7 @@ class Eraser:
                 yield codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX).record
 
     def _beside(self, patient: bytes) -> Iterator[bytes]:
-        """What the vault has beside an erased patient's records: sealed conditions of consents."""
+        """Yield the digests of an erased patient's encrypted consent conditions."""
         if self._chain.base:
             for _, key, value in self._chain.state_rows():
                 known = consent.CONSENTS.decode(value) if key[:1] == keys.CONSENT else None
@@ -169,7 +167,7 @@ class Eraser:
                     yield granted.obligations
 
     def _events(self, patient: bytes) -> Iterator[Event]:
-        """Events about the patient; those of before the snapshot that the chain began with are not here."""
+        """Yield the events about the patient. Events before the chain's base snapshot are not available."""
         base = self._chain.base
         place = Place(base, EVENT_INDEX_LAST) if base else BEFORE_ALL
         while found := self._chain.events_of(patient, place, EVENTS_PAGE):
@@ -189,8 +187,10 @@ class Eraser:
         return self._destroy_shares(places)
 
     def _sweep_shares(self) -> None:
-        """Destroy every share that the state says is erased: the store of shares may be older than the vault, which
-        knows how far the chain was followed."""
+        """Delete every key share that the state marks as erased.
+
+        The share store may be older than the vault, which holds the chain position.
+        """
         self._destroy_shares(self._shares.kept())
 
     def _destroy_shares(self, places: Iterable[tuple[bytes, int]]) -> int:
@@ -208,16 +208,16 @@ class Eraser:
 
     @property
     def unattested(self) -> int:
-        """How many erasures this institution has applied and the ledger has not heard from it about; from memory."""
+        """The number of erasures that are applied but not yet attested. This needs no disk access."""
         return self._owed.waiting
 
     @property
     def problem(self) -> str:
-        """Why nothing can be attested for now; empty where nothing hinders it."""
+        """The reason why erasures cannot currently be attested, or an empty string."""
         return self._problem
 
     def settle(self) -> list[bytes]:
-        """See that what was deleted has left the disk. Returns the erasures to attest to; none while it has not.
+        """Scrub deleted data from disk, and return the erasures to attest, or none if the scrub is incomplete.
 
         Raises Refused `vault.unavailable`.
         """
@@ -227,9 +227,9 @@ class Eraser:
         self._rounds += 1
         erased = self._erased
         if not owed and erased == self._scrubbed and self._rounds % IDLE_ROUNDS:
-            return []  # what was merely replaced or collected can wait
+            return []  # Data that was only replaced or garbage-collected can wait.
         self._clear_beside()
-        clean = self._shares.scrub()  # first: the vault may be somebody else's, and away
+        clean = self._shares.scrub()  # Scrub shares first, because a remote vault may be unavailable.
         if not self._vault.scrub() or not clean:
             return []
         self._scrubbed = erased
@@ -242,13 +242,13 @@ class Eraser:
         return known is not None and self._institution in known.missing
 
     async def run(self) -> None:
-        """For ever. Dies only of faults of this node."""
+        """Run until cancelled. Only a local fault ends the task."""
         while True:
             await self.round()
             await asyncio.sleep(BACKOFF.delay_s(self._failures + 1))
 
     async def round(self) -> None:
-        """Settle, and attest to what is settled."""
+        """Scrub deleted data, and attest the completed erasures."""
         try:
             ready = await in_vault_thread(self.settle)
         except Refused as refusal:
@@ -273,9 +273,9 @@ class Eraser:
 
 
 def recall_erasures(chain: ChainStore, eraser: Eraser) -> None:
-    """Apply every erasure that the state holds: for a chain that began with a snapshot, and has no events of before it.
+    """Apply every erasure in state, for a chain that started from a snapshot and lacks earlier events.
 
-    Reads all of the state; in a thread.
+    This scans the whole state, so use a thread.
     """
     found: list[Erased] = []
     for _, key, value in chain.state_rows():

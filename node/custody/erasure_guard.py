@@ -1,9 +1,8 @@
-"""The stores of a custodian as all but the replicator and the eraser see them: what is erased is not there, whatever
-the disk has.
+"""Store wrappers that hide erased data, whatever is on disk. Only the replicator and the eraser bypass them.
 
-A vault or a share may come back from an old backup, or with a node that was away when the ledger decided. So nothing
-that the chain anchors is given before this node is *current*: it has followed the chain to where a quorum of validators
-says that it is. And what the state says is erased is neither given nor taken, be it destroyed here already or not.
+Erased data can return with an old backup or a node that was offline. No anchored envelope is therefore served until
+the node is *current*, meaning that it has reached the height reported by a quorum. Data that the state marks as
+erased is neither served nor accepted, even if it is not deleted yet.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from consilium.storage.vault.port import LIST_DIGESTS_MAX, EnvelopeStore, Incomi
 
 @dataclass(frozen=True, slots=True)
 class ErasureGuard:
-    """`current`: whether this node has followed the chain to its tip, and that is the network's."""
+    """Checks data against the ledger's erasures. `current` returns whether the node has caught up with the network."""
 
     index: AnchorIndex
     state: Callable[[], StateReader]
@@ -37,24 +36,24 @@ class ErasureGuard:
         return record is not None and records.is_erased(self.state(), record)
 
     def require_given(self, digest: bytes) -> None:
-        """Whether an envelope may be given. Raises Refused `vault.behind`, `vault.deleted`."""
+        """Check that an envelope may be served. Raises Refused `vault.behind`, `vault.deleted`."""
         if self.index.record_of(digest) is None:
             return
         self.require_current()
         self.require_taken(digest)
 
     def require_taken(self, digest: bytes) -> None:
-        """Whether an envelope may be taken. Raises Refused `vault.deleted`."""
+        """Check that an envelope may be stored. Raises Refused `vault.deleted`."""
         if self.is_erased(digest):
             raise Refused("vault.deleted", digest.hex())
 
     def require_current(self) -> None:
-        """Raises Refused `vault.behind`."""
+        """Raise Refused `vault.behind` unless the node has caught up."""
         if not self.current():
             raise Refused("vault.behind")
 
     def require_share(self, compartment: bytes, epoch: int) -> None:
-        """Whether a share may be taken or used. Raises Refused `erasure.erased`."""
+        """Check that a key share may be stored or used. Raises Refused `erasure.erased`."""
         known = records.COMPARTMENTS.get(self.state(), compartment)
         if known is None:
             return
@@ -63,7 +62,7 @@ class ErasureGuard:
 
 
 class GuardedVault:
-    """Implements `EnvelopeStore` on another one."""
+    """An `EnvelopeStore` wrapper that hides and rejects erased envelopes."""
 
     def __init__(self, vault: EnvelopeStore, guard: ErasureGuard) -> None:
         self._vault = vault
@@ -147,7 +146,7 @@ class GuardedVault:
 
 
 class ShareStore(Protocol):
-    """Sealed parcels by compartment and epoch."""
+    """Stores encrypted key shares by compartment and epoch."""
 
     def put_share(self, compartment: bytes, epoch: int, parcel: bytes) -> None: ...
 
@@ -157,7 +156,7 @@ class ShareStore(Protocol):
 
 
 class GuardedShares:
-    """Implements `ShareStore` on another one."""
+    """A `ShareStore` wrapper that hides and rejects erased key shares."""
 
     def __init__(self, shares: ShareStore, guard: ErasureGuard) -> None:
         self._shares = shares

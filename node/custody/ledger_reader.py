@@ -1,4 +1,4 @@
-"""What the custodian reads of the chain: implements `custodian.Ledger` on the chain's store. Blocks for the disk."""
+"""The implementation of `custodian.Ledger` on the local chain store."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ EVENTS_PAGE: Final = 1_000
 
 
 class LedgerReader:
-    """See the module."""
+    """Reads certified state and record lists for the custodian. Methods block on disk I/O."""
 
     def __init__(self, store: ChainStore, index: AnchorIndex | None = None) -> None:
         self._store = store
@@ -39,9 +39,9 @@ class LedgerReader:
         return self._store.certified_state
 
     def certified(self, key: bytes) -> bytes | None:
-        """The value under a key, or None, as the newest header certifies it: proved against the state root in it.
+        """Return the value under a key, or None, verified against the newest header's state root.
 
-        Raises Contradicted where this node's state is another one: on a fork of its own nothing is obeyed.
+        Raises Contradicted if the local state differs, so that a diverged node releases nothing.
         """
         tip = self._store.tip.height
         if tip == 0:

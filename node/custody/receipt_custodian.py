@@ -1,16 +1,14 @@
-"""A custodian without a node: it keeps envelopes and shares, believes no node, and obeys on receipts of state.
+"""A custodian that runs no node. It trusts no single node and releases records based on state receipts.
 
-What `custodian.Custodian` reads of a chain it reads here of *receipts*: each proves, with the genesis document alone,
-that a key held its value, or none, in the state that one certified header commits to. All values of a release are of
-the same header, the newest that at least TIPS_MIN nodes were asked for, so that one node that withholds blocks, or
-falls behind, is found out by another. Whether it is new enough, validators say: their signed answers to a question of
-the custodian's own come by way of the nodes (`consensus.freshness`), so that no node can keep a block from it for long.
-While too few validators of a network know the question, the header's time is held against the custodian's clock; once a
-quorum has answered, nothing less will do.
+It reads the same values as `custodian.Custodian`, each from a *receipt* that is verified against the genesis
+document. All values for one release come from the same header, the newest from at least TIPS_MIN nodes, so that one
+lagging or withholding node is detected. Validators' signed freshness responses (`consensus.freshness`), relayed by
+the nodes, confirm that the header is current. If too few validators support that request, the header's time is
+compared with the local clock. Once a quorum has responded, that fallback is disabled.
 
-What that gives up: a node sees what its newest block did before the next one certifies it, a receipt only after. So a
-revocation binds this custodian one block later. And nothing proves that a list is complete: decisions on whole
-compartments are refused, those that name records are obeyed. docs/adr/0046.
+There are two limits. A receipt exists only once the next block certifies the state, so a revocation takes effect
+here one block later. Receipts cannot prove that a list is complete, so decisions on whole compartments are
+rejected. See docs/adr/0046.
 """
 
 from __future__ import annotations
@@ -41,20 +39,20 @@ from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 TIPS_MIN: Final = 2
-"""So many nodes must show a certified header: one alone could keep the newest to itself."""
+"""The number of nodes that must return a certified header, because a single node could withhold the newest."""
 NODE_TIMEOUT_S: Final = 3.0
-"""A node that proves nothing for so long is passed over, and asked last from then on."""
+"""A node that does not respond within this time is skipped and moved to the end of the list."""
 LOOK_S: Final = 0.05
-"""So often the nodes are asked again that lack a block which a quorum has."""
+"""The polling interval for nodes that lack a block which a quorum has."""
 NONCE_BYTES: Final = 16
 RELEASE_TIMEOUT_S: Final = 60.0
-"""One release at a time: whoever answers slowly each time must not keep all that follow waiting."""
+"""The time limit for a release. Releases run one at a time, so a slow node must not block the rest."""
 KEYS_MAX: Final = 20_000
-"""Of one release: some twenty for a verdict, about one for each further record."""
+"""The limit of state reads per release. A verdict needs about twenty, and each further record about one."""
 
 
 class StateSource(Protocol):
-    """A node, as far as it is asked here: `client.rpc.RpcClient`."""
+    """The part of `client.rpc.RpcClient` that this custodian uses."""
 
     async def state_receipt(self, key: bytes, height: int | None = None, since: int | None = None) -> bytes:
         """A receipt that a key held its value, or none, as of `height` (None: the newest certified)."""
@@ -69,13 +67,13 @@ class Trusted(NamedTuple):
 
 
 class SessionSubmitter:
-    """What `ReleaseReporter` submits by, where there is no node: the institution's session with somebody's."""
+    """Submits operations for `ReleaseReporter` through a session with another institution's node."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def submit(self, operation: Operation) -> str:
-        """Submit one operation, and wait until it is decided. Returns "ok", or the code of the refusal."""
+        """Submit one operation and wait for its commit. Return "ok" or the error code."""
         try:
             await self._session.submit([operation])
         except Refused as refusal:
@@ -84,10 +82,10 @@ class SessionSubmitter:
 
 
 class SessionSpeaker(SessionSubmitter):
-    """The name and the method that programs know."""
+    """The backward-compatible name of `SessionSubmitter`."""
 
     async def say(self, operation: Operation) -> str:
-        """As `submit`."""
+        """An alias of `submit`."""
         return await self.submit(operation)
 
 
@@ -98,7 +96,7 @@ class _View:
     header: Header
     fetch: Callable[[bytes, Header], bytes | None]
     agreed_ms: int | None = None
-    """The time by a quorum's clocks, where that has confirmed the header."""
+    """The quorum's time, if a quorum confirmed the header."""
     values: dict[bytes, bytes | None] = field(default_factory=dict)
 
     def tip(self) -> Header:
@@ -125,10 +123,12 @@ class _View:
 
 
 class ReceiptCustodian:
-    """See the module. `build` makes the custodian that reads this ledger; its share store and journal are its own.
+    """A custodian that reads the ledger through receipts. `build` creates a `Custodian`, with its own stores, on that
+    view.
 
-    `nodes` are of different institutions. `institution` (16 bytes) is this custodian's. `trusted` is a header that it
-    knows to be the chain's, such as the newest of its last run: retired validators forge nothing.
+    `nodes` must belong to different institutions. `institution` is this custodian's 16-byte id. `trusted` is a
+    header known to be on the chain, such as the newest of the last run, and protects against forgery by retired
+    validators.
     """
 
     def __init__(
@@ -140,7 +140,7 @@ class ReceiptCustodian:
         trusted: Trusted | None = None,
     ) -> None:
         if len(nodes) < TIPS_MIN:
-            raise ValueError(f"a custodian without a node asks {TIPS_MIN} nodes at least")
+            raise ValueError(f"a custodian without a node needs at least {TIPS_MIN} nodes to query")
         self._genesis = genesis
         self._nodes = list(nodes)
         self._institution = institution
@@ -148,10 +148,10 @@ class ReceiptCustodian:
         self._trusted = trusted
         self._newest: Header | None = None
         self._validators = genesis.validator_set
-        """Who sealed the newest header that was shown."""
+        """The validator set that signed the newest header seen."""
         self._sealed_height = 0
         self._must_be_confirmed = False
-        """A quorum has answered once: this network knows the question."""
+        """Set once a quorum has answered a freshness request, which shows that the network supports them."""
         self._one_at_a_time = asyncio.Lock()
 
     async def release(
@@ -162,8 +162,10 @@ class ReceiptCustodian:
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
     ) -> Released:
-        """As `Custodian.release`. Raises as that, and Refused `custodian.too_few_nodes`, `custodian.fork`,
-        `custodian.unlisted`, `receipt.*`, `rpc.*`."""
+        """Release records like `Custodian.release`.
+
+        Also raises Refused `custodian.too_few_nodes`, `custodian.fork`, `custodian.unlisted`, `receipt.*`, `rpc.*`.
+        """
         async with self._one_at_a_time:
             header, agreed_ms = await self._confirmed()
             loop = asyncio.get_running_loop()
@@ -183,8 +185,9 @@ class ReceiptCustodian:
             )
 
     async def _confirmed(self) -> tuple[Header, int | None]:
-        """The newest certified header, and the time by a quorum's clocks; None where too few validators know the
-        question. Raises Refused `custodian.stale` where the nodes show less than a quorum has."""
+        """Return the newest certified header and the quorum's time, which is None if too few validators support
+        freshness requests. Raises Refused `custodian.stale` if the nodes are behind the quorum.
+        """
         attempts = Retry(first_s=LOOK_S, within_s=NODE_TIMEOUT_S).schedule()
         header = await self._tip()
         answers = await self._witnesses()
@@ -194,7 +197,7 @@ class ReceiptCustodian:
             if not self._must_be_confirmed:
                 return header, None
             quorum = self._validators.quorum
-            raise Refused("custodian.stale", f"{len(answers)} validators answered, and {quorum} must")
+            raise Refused("custodian.stale", f"{len(answers)} validators answered, but {quorum} are required")
         self._must_be_confirmed = True
         while header.height < needed:
             if not await attempts.pause():
@@ -205,7 +208,7 @@ class ReceiptCustodian:
         return header, middle(answers[key].time_ms for key in self._validators.keys if key in answers)[0]
 
     async def _witnesses(self) -> dict[bytes, Newest]:
-        """Validators' answers to a fresh question, from all nodes together: the highest of each."""
+        """Collect freshness responses through all nodes, keeping each validator's highest."""
         nonce = secrets.token_bytes(NONCE_BYTES)
 
         async def ask(node: StateSource) -> list[Newest]:
@@ -232,13 +235,14 @@ class ReceiptCustodian:
         return found
 
     async def _tip(self) -> Header:
-        """The newest certified header that the nodes show. It never goes back."""
+        """Return the newest certified header from the nodes. The height never decreases."""
         key = IDENTITIES.key(self._institution)
         heard = await asyncio.gather(*(self._shown(node, key) for node in self._nodes))
         headers = [one for one in heard if one is not None]
         if len(headers) < TIPS_MIN:
             raise Refused(
-                "custodian.too_few_nodes", f"{len(headers)} of {len(self._nodes)}, and {TIPS_MIN} must"
+                "custodian.too_few_nodes",
+                f"{len(headers)} of {len(self._nodes)} nodes responded, but {TIPS_MIN} are required",
             )
         if self._newest is not None:
             headers.append(self._newest)
@@ -250,7 +254,7 @@ class ReceiptCustodian:
         return self._newest
 
     async def _shown(self, node: StateSource, key: bytes) -> Header | None:
-        """The header that a node's newest state is proved against; None where it shows none, or a bad one."""
+        """Return the header of a node's newest state proof, or None if it returns no valid proof."""
         try:
             async with asyncio.timeout(NODE_TIMEOUT_S):
                 raw = await node.state_receipt(key, None, self._since)
@@ -289,7 +293,7 @@ class ReceiptCustodian:
         proved = verify_receipt(raw, self._genesis, trusted)
         receipt = decode_receipt(raw)
         if proved.kind != "state" or proved.key != key:
-            raise Refused("receipt.invalid", "it is of another fact than was asked for")
+            raise Refused("receipt.invalid", "the receipt proves a different fact from the requested one")
         validators = validators_of(receipt, self._genesis)
         if validators is not None and receipt.top.height >= self._sealed_height:
             self._validators, self._sealed_height = validators, receipt.top.height

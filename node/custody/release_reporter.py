@@ -1,10 +1,9 @@
-"""Tells the ledger what this custodian has released: in batches, one small transaction at a time.
+"""Attest this custodian's releases on the ledger, in batches.
 
-The custodian writes each release to its journal before anything leaves (`storage.releases`); this task reads the
-journal and says it on the ledger as long as there is something to say, after a crash as well. It waits a moment for
-more before it speaks, so that a ward round is one transaction and not two hundred, and still each line of the
-accounting shows its release within seconds. What the ledger refuses for good is said one by one, so that one bad item
-holds up no other, and then given up, loudly.
+The custodian journals each release first (`storage.releases`), and this task drains the journal, also after a
+crash. It waits briefly, so that a ward round becomes one transaction and not two hundred, while releases still
+appear in the accounting within seconds. A permanently rejected batch is retried item by item, so that one bad item
+blocks no others. That item is then logged as an error and dropped.
 """
 
 from __future__ import annotations
@@ -27,11 +26,11 @@ from consilium.runtime.retry import Retry
 from consilium.storage.releases import ReleaseJournal, Untold
 
 GATHER_S: Final = 1.0
-"""So long a release waits for others to be told with."""
+"""How long releases are collected into a batch."""
 BACKOFF: Final = Retry(first_s=2.0, max_s=60.0)
 FORGET_EVERY_S: Final = 300.0
 KEPT_MS: Final = 60 * 60 * 1000
-"""Rows stay so long after their window ends, for people who look."""
+"""How long journal rows are kept after their window ends, for inspection."""
 HOPELESS: Final = (
     "disclosure.no_decision",
     "disclosure.not_allowed",
@@ -39,13 +38,13 @@ HOPELESS: Final = (
     "disclosure.outside_window",
     "disclosure.too_many",
 )
-"""Refusals that another try would not change. All others (a pool that is full, a suspension) may pass."""
+"""The permanent errors. Others, such as a full mempool or a suspension, are retried."""
 
 _log = structlog.get_logger("consilium.releases")
 
 
 class ReleaseReporter:
-    """See the module. `look` from the event loop; `run` is a task of the node."""
+    """A background task that attests journalled releases. Call `look` from the event loop."""
 
     def __init__(
         self,
@@ -66,11 +65,11 @@ class ReleaseReporter:
             self._wake.set()
 
     def look(self) -> None:
-        """Something was released."""
+        """Wake the task after a release."""
         self._wake.set()
 
     async def run(self) -> None:
-        """Tell what waits, and forget what is told and over, until cancelled."""
+        """Attest pending releases and prune old journal rows, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._tell_all(), name="telling releases")
             group.create_task(self._forget(), name="forgetting releases")
@@ -87,7 +86,7 @@ class ReleaseReporter:
                     await self._sleep(BACKOFF.delay_s(failures))
 
     async def tell(self) -> bool:
-        """Tell the oldest releases that wait, in one transaction. False where the ledger would not hear it now."""
+        """Attest the oldest pending releases in one transaction. Return False after a temporary failure."""
         batch = await asyncio.to_thread(self._journal.untold, ATTESTATIONS_MAX)
         if not batch:
             return True

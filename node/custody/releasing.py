@@ -1,9 +1,9 @@
-"""One page of a release: what a custodian hands out at a time on a committed decision, item by item.
+"""One page of a custodian's release for a committed access decision.
 
-A decision may name more than fits into memory or into one answer. So a release comes in pages, from a place on: the
-places of a decision are its verdicts in order, and in each the records that it names, or those of the compartment,
-oldest first. A verdict that has ended, or a record that cannot be released, is refused by its name with its reason,
-and the rest goes out. What goes out is in the journal, synced, before it does.
+A decision may cover more than fits in memory or in one response, so releases are paginated. Positions run through
+the verdicts in order, and within each through its named records or its compartment's records, oldest first. An
+expired verdict or unreleasable record is reported with its reason, and the rest is released. The journal is synced
+before a page is sent.
 """
 
 from __future__ import annotations
@@ -21,40 +21,40 @@ from consilium.storage.releases import ReleaseKey, ReleaseNote
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Of envelopes in a page; a longer one comes alone."""
+"""The limit of envelope bytes in a page. A larger envelope gets a page of its own."""
 PAGE_PARTIALS_MAX: Final = 512
 PAGE_PLACES_MAX: Final = 4_096
-"""So many places are looked at for one page: it may be empty and not the last."""
+"""The number of positions examined per page. A page can therefore be empty without being the last."""
 
 
 def place_of(verdict: int, offset: int) -> int:
-    """The place of a verdict's record number `offset`, as a number."""
+    """Encode a verdict index and a record offset as one position."""
     return verdict * RELEASED_RECORDS_MAX + offset
 
 
 def from_place(place: int) -> tuple[int, int]:
-    """Verdict and offset of a place."""
+    """Decode a position into its verdict index and record offset."""
     return divmod(place, RELEASED_RECORDS_MAX)
 
 
 @dataclass
 class Page:
-    """A page in the making. `next` is the place to go on from, None where the decision ends here."""
+    """A release page under construction. `next` is the position to continue from, or None on the last page."""
 
     partials: list[RecordPartial] = field(default_factory=list)
     envelopes: list[bytes] = field(default_factory=list)
     withheld: list[Withheld] = field(default_factory=list)
     next: int | None = None
     kept: dict[tuple[bytes, int], bool] = field(default_factory=dict)
-    """Which compartments and epochs are this custodian's, as far as they were met."""
+    """A cache of whether this institution is the custodian of each (compartment, epoch)."""
     envelope_bytes_max: int = ENVELOPE_BYTES_MAX
-    """A longer one is named: its reader fetches it in pieces."""
+    """A larger envelope is only listed, and the reader streams it."""
     looked: int = 0
     _bytes: int = 0
     _places: dict[int, tuple[int, list[int]]] = field(default_factory=dict)
 
     def is_full(self) -> bool:
-        """Whether nothing more is looked at for it."""
+        """Return whether the page has reached any of its limits."""
         return (
             len(self.partials) >= PAGE_PARTIALS_MAX
             or self.looked >= PAGE_PLACES_MAX
@@ -62,7 +62,7 @@ class Page:
         )
 
     def has_room(self, size: int) -> bool:
-        """Whether an envelope of so many bytes goes in; the first always does."""
+        """Return whether an envelope of this size fits. The first always does."""
         return not self.envelopes or self._bytes + size <= PAGE_BYTES_MAX
 
     def add(self, verdict: int, offset: int, epoch: int, partial: RecordPartial, envelope: bytes) -> None:
@@ -73,13 +73,13 @@ class Page:
         self._places.setdefault(verdict, (epoch, []))[1].append(offset)
 
     def withhold(self, verdict: int, record: bytes | None, refusal: Refused) -> None:
-        """Refuse a verdict, or one record of it, by name."""
+        """Record why a verdict, or one of its records, is not released."""
         self.withheld.append(Withheld(verdict, record, refusal.code, refusal.detail))
 
     def notes(
         self, transaction: bytes, operation: int, decision: Decision, now_ms: int
     ) -> Iterator[ReleaseNote]:
-        """What the journal must know before the page leaves."""
+        """Yield the journal entries to write before the page is sent."""
         for verdict, (epoch, offsets) in self._places.items():
             yield ReleaseNote(
                 ReleaseKey(transaction, operation, verdict),
@@ -90,8 +90,10 @@ class Page:
             )
 
     def refuse_empty(self, start: int) -> None:
-        """Where the decision opens nothing at all here, one reason is the answer. Raises Refused with it. What comes in
-        pieces is named, record by record, so that it can be asked for."""
+        """Raise Refused if nothing is released and there is a single reason.
+
+        Oversized records are listed instead, so that the reader can stream them.
+        """
         if start or self.next is not None or self.partials:
             return
         codes = {one.code for one in self.withheld}

@@ -1,11 +1,10 @@
-"""Keeps the institution's envelopes complete: follows what the chain anchors, fetches what is missing or damaged from
-the other custodians, and forgets what nothing anchors.
+"""Replicate the institution's envelopes: fetch missing or damaged ones from other custodians, and drop unanchored
+ones.
 
-An envelope belongs where its record's author is and where the custodians of its compartment are. Between these nodes
-it travels in pieces, asked for one by one, so neither side holds more than one, and goes on where it was cut off; it
-becomes an envelope here only when the digest of all pieces is the one that the chain names. Who may ask is read from
-the chain too. Tombstones come first: what was erased is neither asked for nor given, and nothing is given before this
-node has followed the chain to its tip once, and that is the network's, so that a restored vault brings nothing back.
+An envelope belongs with its record's author and its compartment's custodians, and the chain determines who may
+request it. Transfers are resumable and proceed one chunk at a time. An envelope is stored only if its digest
+matches the chain. Erased envelopes are neither requested nor served, and nothing is served until the node has
+caught up once, so a restored vault cannot bring erased data back.
 """
 
 from __future__ import annotations
@@ -50,26 +49,26 @@ EVENTS_PAGE: Final = 1_000
 STATE_PAGE: Final = 2_000
 SWEEP_DIGESTS: Final = 64
 SWEEP_BYTES: Final = 4 * 1024 * 1024
-"""So much is read and checked in one round of the sweep: a hundred gigabytes take about a day."""
+"""The bytes verified per sweep round. A hundred gigabytes take about a day."""
 WANTED_MAX: Final = 10_000
-"""What is beyond it is found again by the sweep."""
+"""The limit of the fetch queue. The sweep finds any overflow again later."""
 PAUSE_S: Final = 2.0
 PIECE_TIMEOUT_S: Final = 10.0
 REPLIES_AT_ONCE: Final = 2
 CLOCKS_APART_MS_MAX: Final = 60_000
-"""So far at most the clocks of this node and of the validators are taken to be apart."""
+"""The assumed maximum difference between this node's clock and the validators'."""
 DAMAGED_WEIGHT: Final = 10
 UNASKED_WEIGHT: Final = 5
 
 _log = structlog.get_logger("consilium.replication")
 
-# Of what this node wrote itself and its store's checksums cover: that it is canonical was seen when it was written.
+# These skip the canonical encoding check, because this node wrote the data and checksums protect it.
 _anchored_in: Final = msgspec.msgpack.Decoder(records.Anchored)
 _record_in: Final = msgspec.msgpack.Decoder(records.Record)
 
 
 def follow_state(chain: ChainStore, index: AnchorIndex) -> None:
-    """Note every record that the state holds. Reads all of the state; in a thread."""
+    """Index every record in state. This scans the whole state, so use a thread."""
     after = b""
     while page := list(chain.state_rows(after, STATE_PAGE)):
         after = page[-1][0]
@@ -84,7 +83,7 @@ def follow_state(chain: ChainStore, index: AnchorIndex) -> None:
 
 
 class _Holders(NamedTuple):
-    """Whose an envelope is: institutions (16 bytes each)."""
+    """The institutions (16-byte ids) that should hold an envelope."""
 
     digest: bytes
     institutions: frozenset[bytes]
@@ -97,7 +96,7 @@ def _custodians(state: StateReader, compartment: bytes, epoch: int) -> list[byte
 
 
 def _holders(identifier: bytes, state: StateReader) -> _Holders | None:
-    """Where a record's envelope belongs: with its author, and the custodians of its compartment."""
+    """Return the holders of a record's envelope: its author and its compartment's custodians."""
     record = records.RECORDS.get(state, identifier)
     if record is None:
         return None
@@ -107,34 +106,36 @@ def _holders(identifier: bytes, state: StateReader) -> _Holders | None:
 
 
 class Confirms(Protocol):
-    """Who knows whether this node has every block that was decided: `agreement.freshness.Freshness`."""
+    """Checks that this node has every decided block. `node.consensus.freshness.Freshness` implements it."""
 
     async def confirm(self) -> None:
-        """Return once it has. Raises Refused `custodian.stale`."""
+        """Return once the node is up to date. Raises Refused `custodian.stale`."""
         ...
 
     def require(self, height: int) -> None:
-        """That it had a moment ago, and reads the chain at `height`. Raises Refused `custodian.stale`."""
+        """Raise Refused `custodian.stale` unless a recent check covers reading the chain at `height`."""
         ...
 
     async def witnesses(self, nonce: bytes) -> list[Newest]:
-        """What validators answer to this question, signed."""
+        """Return validators' signed freshness responses for this nonce."""
         ...
 
     @property
     def confirmed_height(self) -> int | None:
-        """Up to where it had every block when a quorum last said so."""
+        """The height of the last successful freshness check."""
         ...
 
     @property
     def may_be_confirmed(self) -> bool:
-        """Whether there is anybody to ask."""
+        """Whether any connected peer can answer a freshness request."""
         ...
 
 
 class Replicator:
-    """See the module. `institution` is this node's, None where it keeps nothing of its own (an observer). Somebody
-    else drops what `is_letter` knows."""
+    """Keeps the vault in step with the chain.
+
+    `institution` is None for an observer. Private data, which `is_letter` identifies, is collected elsewhere.
+    """
 
     def __init__(
         self,
@@ -166,14 +167,14 @@ class Replicator:
         self._key = key
         self._began_ms = clock_ms()
         self._tips: dict[bytes, int] = {}
-        """Validator -> how far it said to be, since this process began."""
+        """The height that each validator has announced since startup."""
         self._wanted: dict[bytes, bytes] = {}
-        """Digest -> record."""
+        """The envelopes to fetch, as a map from digest to record id."""
         self._current = False
         self._answered = asyncio.Event()
-        """A quorum has said how far it is, for the first time."""
+        """Set when a quorum has first announced its height."""
         self._reached: int | None = None
-        """How far a quorum of the validators said to be: the least that they did since this process began."""
+        """The lowest height that a quorum has announced since startup."""
         self._swept = b""
         self._collected = b""
         self._asked: tuple[bytes, bytes, int] | None = None
@@ -181,7 +182,7 @@ class Replicator:
         self._replies = asyncio.Semaphore(REPLIES_AT_ONCE)
 
     async def run(self) -> None:
-        """For ever. Dies only of faults of this node."""
+        """Run until cancelled. Only a local fault ends the task."""
         told = ""
         while True:
             try:
@@ -199,7 +200,7 @@ class Replicator:
             self._answered.clear()
 
     async def round(self) -> None:
-        """Follow the chain to its tip, fetch what is wanted, check and collect a little."""
+        """Follow the chain to its tip, fetch missing envelopes, and run one step of verification and collection."""
         tip = self._chain.tip
         while await asyncio.to_thread(self._follow):
             pass
@@ -212,22 +213,26 @@ class Replicator:
 
     @property
     def current(self) -> bool:
-        """Whether this node has followed the chain, since it began, to where a quorum of the validators said to be, or
-        to a block that was made since: every erasure that was certified before it began is applied."""
+        """Whether this node has reached a quorum's height, or a block made since startup.
+
+        If so, it has applied every erasure that was certified before it started.
+        """
         return self._current
 
     def tip_claimed(self, peer: bytes, height: int) -> None:
-        """A peer says how far it is."""
+        """Record a peer's announced height."""
         if not self._current and peer in self._validators():
             self._tips[peer] = height
             if self._reached is None and self._claimed(0) is not None:
-                self._answered.set()  # until this node is current it refuses what readers ask for
+                self._answered.set()  # Wake the task, because reads are rejected until the node is current.
 
     def _is_current(self, followed: int, time_ms: int) -> bool:
-        """Claims may be lies: what counts is what so many claim that one of them is honest. The least of it is
-        enough, since all was said after this process began; what they claim by now runs ahead of who follows. An
-        observer may reach other observers alone, of the first release, which pass no question on; there a block speaks
-        whose time is so late that it was made after this process began."""
+        """Return whether the node has caught up.
+
+        Announced heights are untrusted, so only a height backed by an honest validator counts. The lowest since
+        startup suffices, because newer ones keep running ahead. An observer that reaches only first-release
+        observers cannot run a freshness check, and accepts a block whose time is after startup.
+        """
         freshness = self._freshness
         may_ask = freshness is not None and freshness.may_be_confirmed
         if not may_ask and time_ms > self._began_ms + CLOCKS_APART_MS_MAX:
@@ -240,7 +245,9 @@ class Replicator:
         return self._reached is not None and followed >= self._reached
 
     def _claimed(self, followed: int) -> int | None:
-        """How far a quorum says to be, this node with `followed` among them; None while fewer have said so."""
+        """Return the height that a quorum supports, counting this node at `followed`, or None if too few have
+        announced.
+        """
         validators = self._validators()
         tips = {peer: tip for peer, tip in self._tips.items() if peer in validators}
         if self._key in validators:
@@ -253,10 +260,10 @@ class Replicator:
         """How many envelopes are known to be missing or damaged here."""
         return len(self._wanted)
 
-    # ---- looking (in a thread)
+    # --- scanning (in a thread) ---------------------------------------------------------------------------------------
 
     def _follow(self) -> bool:
-        """One page of events; of a chain that began with a snapshot, first what its state anchors. False at the tip."""
+        """Process one page of events, after first indexing a base snapshot's state. Return False at the tip."""
         base = Place(self._chain.base, EVENT_INDEX_LAST)
         if self._chain.base and self._index.followed() < base:
             follow_state(self._chain, self._index)
@@ -268,7 +275,7 @@ class Replicator:
         if upto == followed:
             return False
         tip = self._chain.state
-        state = Overlay(tip)  # what a page asks for is about few patients
+        state = Overlay(tip)  # A page usually concerns few patients, so cache the reads.
         anchored: list[tuple[bytes, bytes]] = []
         own: dict[bytes, bytes] = {}
         for _, event in page:
@@ -288,14 +295,16 @@ class Replicator:
         return True
 
     def _belongs_here(self, record: records.Record, state: Overlay) -> bool:
-        """What is anchored elsewhere is looked at by the sweep alone: most of a network's records are no concern of one
-        institution's, and every node follows all of them."""
+        """Return whether this institution should hold the record.
+
+        Most records belong elsewhere, so only the sweep examines those.
+        """
         if record.author == self._institution:
             return True
         return self._institution in state.recall(_custodians, record.compartment, record.epoch)
 
     def _sweep(self) -> None:
-        """Look again at some of what is anchored: all of it, over many rounds."""
+        """Verify the next few anchored envelopes. Successive rounds cover all of them."""
         page = self._index.anchored(self._swept, SWEEP_DIGESTS)
         read = 0
         state = self._chain.state
@@ -308,7 +317,10 @@ class Replicator:
             self._swept = b""
 
     def _look(self, digest: bytes, identifier: bytes, state: StateReader, *, whole: bool) -> int:
-        """Want the envelope if it belongs here and is missing, or with `whole` damaged. Returns bytes read."""
+        """Queue the envelope for fetching if it belongs here and is missing, or damaged if `whole`.
+
+        Return the bytes read.
+        """
         holders = _holders(identifier, state)
         if holders is None:
             return 0
@@ -331,7 +343,7 @@ class Replicator:
         return whole
 
     def _collect(self) -> None:
-        """Forget what nothing anchors and has been here for longer than the grace."""
+        """Delete the unanchored envelopes that are older than the grace period."""
         page = self._vault.digests(self._collected, SWEEP_DIGESTS)
         self._collected = page[-1][0] if len(page) == SWEEP_DIGESTS else b""
         latest_ms = self._clock_ms() - self._grace_ms
@@ -347,7 +359,7 @@ class Replicator:
             _log.info("vault.collected", envelopes=self._vault.forget(unneeded))
 
     def _is_record(self, digest: bytes) -> bool:
-        """Whether it is a sealed record: the vault keeps other sealed things too, which other events name."""
+        """Return whether the envelope is an encrypted record. The vault also holds other encrypted data."""
         beginning = self._vault.piece(digest, 0) or b""
         try:
             end = head_length(beginning)
@@ -361,7 +373,7 @@ class Replicator:
     # ---- fetching
 
     async def _fetch(self, digest: bytes, identifier: bytes) -> bool:
-        """Fetch an envelope from whoever has it. False where nobody gave it: it is tried again."""
+        """Fetch an envelope from any holder. Return False if none served it, so that it is retried."""
         holders = await asyncio.to_thread(_holders, identifier, self._chain.state)
         if holders is None or holders.erased or await asyncio.to_thread(self._vault.erased, digest):
             return True
@@ -387,11 +399,11 @@ class Replicator:
         except Refused as refusal:
             if not begun or refusal.code != "vault.damaged":
                 raise
-        # What was here may have come from somebody else: this peer is judged by what it gives alone.
+        # The partial data may have come from another peer, so retry from the start before blaming this one.
         return await self._fetch_rest(peer, digest, identifier)
 
     async def _fetch_rest(self, peer: bytes, digest: bytes, identifier: bytes) -> bool:
-        """What is missing of an envelope, from one peer; a good beginning is kept for the next."""
+        """Fetch the rest of an envelope from one peer. A partial download is kept for the next attempt."""
         async with entered(lambda: self._vault.resume(digest), in_vault_thread) as incoming:
             number, size = incoming.size // PIECE_BYTES, None
             while size is None or number * PIECE_BYTES < size:
@@ -446,7 +458,7 @@ class Replicator:
         holders = _holders(request.record, self._chain.state)
         institution = next((v.institution for v in self._validators().validators if v.key == peer), None)
         if holders is None or holders.digest != request.digest or institution not in holders.institutions:
-            raise PeerFault("it asked for an envelope that is not its own to keep", UNASKED_WEIGHT)
+            raise PeerFault("the peer requested an envelope that it is not entitled to hold", UNASKED_WEIGHT)
         if holders.erased or self._vault.erased(request.digest):
             return nothing
         size = self._vault.size(request.digest)

@@ -1,1 +1,1 @@
-"""FHIR bundles from an institution's files to the ledger, each once and for the right person."""
+"""Idempotent import of FHIR bundles from an institution's files to the ledger, with patient matching."""

@@ -1,1 +1,1 @@
-"""Transactions that wait: checked, admitted, sealed into batches, packed into blocks."""
+"""The mempool: verifying and admitting transactions, batching them, and packing batches into blocks."""

@@ -1,4 +1,4 @@
-"""What a batch or a block may hold, and how a block is filled: bytes, transactions and weight, each bounded."""
+"""Pack batches into a block within its limits on bytes, transactions and weight."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from consilium.ledger.block import BLOCK_BATCHES_MAX, BLOCK_PAYLOAD_BYTES_MAX
 from consilium.ledger.weight import BLOCK_WEIGHT_MAX
 
 PROPOSED_WEIGHT_MAX: Final = BLOCK_WEIGHT_MAX // 2
-"""So much an honest primary proposes: what it costs fits into the patience of view 0, and state may still add to it."""
+"""The weight that an honest primary proposes.
+
+It executes within the first view timeout and leaves room for state charges.
+"""
 
 
 class Budget:
-    """What is left of each."""
+    """The remaining bytes, transactions and weight of a batch or block."""
 
     __slots__ = ("_bytes", "_transactions", "_weight")
 
@@ -25,7 +28,7 @@ class Budget:
         self._weight = weight_max
 
     def take(self, size: int, transactions: int, weight: int) -> bool:
-        """Take so much of it. False, and nothing taken, where one of them is not left."""
+        """Deduct the amounts. Return False and deduct nothing if any of them does not fit."""
         if size > self._bytes or transactions > self._transactions or weight > self._weight:
             return False
         self._bytes -= size
@@ -37,11 +40,11 @@ class Budget:
 def filled_block(
     batches: Iterable[tuple[VerifiedBatch, int]], led_at: Mapping[bytes, int], transactions_max: int
 ) -> list[bytes]:
-    """Digests for a block out of what waits, each with its weight, oldest first: each author's in order, authors in
-    turn, within the limits of a block. At most so many transactions; a single batch may have more.
+    """Choose batch digests for a block from (batch, weight) pairs, oldest first.
 
-    The turns begin with the author that led a block whose weight was spent the longest ago, or never (`led_at`): what
-    comes first is executed first, and the rest of such a block is postponed.
+    Authors take turns, and each author's batches stay in order. A single batch may exceed `transactions_max`. The
+    author that least recently led an overweight block (`led_at`) goes first, because the end of such a block is
+    postponed.
     """
     by_author: dict[bytes, deque[tuple[VerifiedBatch, int]]] = {}
     for waiting in batches:
@@ -58,7 +61,7 @@ def filled_block(
         queue = turns.popleft()
         batch, weight = queue.popleft()
         if not budget.take(len(batch.raw), len(batch.transactions), weight):
-            continue  # this author's turn is over: its later batches must not overtake
+            continue  # Skip this author, because its later batches must not overtake this one.
         chosen.append(batch.digest)
         if queue:
             turns.append(queue)

@@ -1,12 +1,10 @@
-"""Transactions on their way into a block: admitted, sealed into batches, held until decided.
+"""The mempool, which holds transactions from admission until they are committed.
 
-The pool has two halves. *Pending*: transactions that this node admitted and has not sealed yet. *Batches*: sealed
-batches, our own and our peers', by digest, each fully verified. Everything is bounded, and bounded per author, so that
-one peer cannot fill the pool: what it adds beyond its share is refused, what others sealed stays. A batch beyond its
-author's share that a proposal names is a *guest*: kept while the height is open, and gone with it unless decided.
+*Pending* transactions were admitted here and are not batched yet. *Batches*, local or from peers, are fully
+verified and keyed by digest. Per-author quotas stop one peer from filling the pool. A *guest* is an over-quota
+batch that a proposal names, and is kept only for the current height.
 
-A class with a life, and the only writer of that life is the event loop: nothing here blocks, and what costs
-(verifying signatures) was done before, off the event loop.
+Only the event loop modifies the pool. Nothing here blocks, because signatures are verified beforehand.
 """
 
 from __future__ import annotations
@@ -36,24 +34,26 @@ BATCH_ENVELOPE_BYTES: Final = 512
 """Room for a batch's own fields and the lengths of its transactions' encodings."""
 TRANSACTION_PREFIX_BYTES: Final = 5
 WANTED_MAX: Final = 1_024
-"""So many digests are asked for at a time; beyond it the oldest wish is given up."""
+"""The limit of requested batch digests. The oldest request is dropped beyond it."""
 WANTED_BEFORE_MAX: Final = 4_096
-"""So many digests are remembered as asked for at an earlier height: an answer that comes late is nobody's fault."""
+"""The number of earlier requests that are remembered, so that a late response is not treated as a fault."""
 DECIDED_MAX: Final = 4_096
-"""So many digests of batches are remembered as decided: those of some minutes."""
+"""The number of decided batch digests that are remembered, which covers a few minutes."""
 LEADERS_MAX: Final = 1_024
-"""Of so many authors it is remembered when they led a full block: more than a set of validators has."""
+"""The number of authors for which `led_at` is tracked. It exceeds the size of a validator set."""
 OVERDUE_MAX: Final = 16
 OVERDUE_TICKS: Final = 4
 SEALED_AHEAD_MAX: Final = 2_048
-"""So many transactions of our own, sealed and undecided, are enough for the next blocks. What is sealed every validator
-checks at once: without this bound a flood is checked everywhere before any of it is decided. The rest stays pending,
-where it is bounded, and refused beyond."""
+"""The limit of local transactions that are batched but undecided.
+
+Every validator verifies a batch immediately, so without this limit a flood would be verified everywhere before any
+of it was decided. The rest stays pending.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class MempoolLimits:
-    """Bounds of the pool. `retry_after_ms` is the hint that goes with a refusal."""
+    """The mempool's limits. `retry_after_ms` is the retry hint sent with a rejection."""
 
     pending_transactions_max: int = 20_000
     pending_bytes_max: int = 32 * 1024 * 1024
@@ -69,30 +69,30 @@ def is_spent(batch: VerifiedBatch, tip_time_ms: int, seen: Container[bytes]) -> 
 
 @dataclass(slots=True)
 class _Held:
-    """A sealed batch in the pool."""
+    """A batch in the pool."""
 
     batch: VerifiedBatch
     weight: int
     came_at: int
-    """At which height."""
+    """The height at which the batch arrived."""
     is_guest: bool
     ticks: int = -1
-    """How many it has been held for, where it is one of our own oldest."""
+    """The number of ticks for which the batch has been among the oldest local ones."""
 
 
 @dataclass(slots=True)
 class _Author:
-    """What the pool holds of one author; there is none of whom it holds nothing."""
+    """One author's usage of the pool. Authors without batches have no entry."""
 
     batches: int = 0
     batch_bytes: int = 0
     transactions: int = 0
     served_at: int = 0
-    """The height at which its oldest batch here last went."""
+    """The height at which the author's oldest batch was last removed."""
 
 
 class Mempool:
-    """See the module. Times are block times in milliseconds; `height` is the tip's."""
+    """Holds pending transactions and verified batches. Times are block times in milliseconds."""
 
     def __init__(
         self, key: SigningKey, chain_id: bytes, limits: MempoolLimits, first_sequence: int, weigh: Weigh
@@ -108,26 +108,29 @@ class Mempool:
         """By digest, the oldest first."""
         self._authors: dict[bytes, _Author] = {}
         self._known: dict[bytes, int] = {}
-        """Of each transaction that is held: its valid_until, by id. No object for each: admitting would take longer."""
+        """The `valid_until` of each held transaction, by id. An object per transaction would slow down admission."""
         self._holders: dict[bytes, int] = {}
-        """How many of pending and batches hold it, where it is more than one."""
+        """The reference count of each transaction that is held more than once."""
         self._wanted: OrderedDict[bytes, int] = OrderedDict()
         self._wanted_before: OrderedDict[bytes, None] = OrderedDict()
         self._decided: OrderedDict[bytes, None] = OrderedDict()
         self._pinned: dict[bytes, VerifiedBatch] = {}
         self._pinned_height = 0
         self._led_at: dict[bytes, int] = {}
-        """Of the last authors who led a block whose weight was spent: its block time, ms."""
+        """The block time at which each recent author last led an overweight block."""
 
     # Admission
 
     def admit(self, transaction: Verified[Transaction], tip_time_ms: int, *, again: bool = False) -> None:
-        """Take a verified transaction in; `again` though a batch has it: others may let theirs rest. Raises Refused:
-        expired, too_far_ahead, duplicate, too_heavy, mempool.full."""
+        """Admit a verified transaction. With `again`, admit it even if a batch holds it, because that batch may be
+        stalled.
+
+        Raises Refused: expired, too_far_ahead, duplicate, too_heavy, mempool.full.
+        """
         check_time(transaction.value, tip_time_ms)
         require_light(weight_of(transaction.value, self._weigh))
         if transaction.id in (self._pending if again else self._known):
-            raise Refused("transaction.duplicate", "it is already on its way into a block")
+            raise Refused("transaction.duplicate", "the transaction is already in the mempool")
         if (
             len(self._pending) >= self._limits.pending_transactions_max
             or self._pending_bytes + len(transaction.raw) > self._limits.pending_bytes_max
@@ -138,8 +141,10 @@ class Mempool:
         self._hold(transaction)
 
     def seal(self, height: int) -> VerifiedBatch | None:
-        """Seal the oldest pending transactions into a batch of our own, or None where there are none, our share of the
-        pool is full, or enough of our own wait for blocks already."""
+        """Create a batch from the oldest pending transactions.
+
+        Return None if there are none or a local limit is reached.
+        """
         if not self._pending or not self._has_room(self._key.public, 0):
             return None
         if self._author(self.key).transactions >= SEALED_AHEAD_MAX:
@@ -163,15 +168,17 @@ class Mempool:
     # Batches
 
     def add_batch(self, batch: VerifiedBatch, height: int, *, first: bool = False) -> bool:
-        """Keep a peer's batch, `first` before all others. False where it is known already. Raises Refused
-        `batch.too_heavy`, `mempool.author_full`.
+        """Add a peer's batch, at the front if `first`. Return False if it is already held.
 
-        A batch that a proposal names is kept whatever its author's share: the proposal is bounded itself.
+        A batch that a proposal names is exempt from its author's quota, because proposals are bounded. Raises
+        Refused `batch.too_heavy`, `mempool.author_full`.
         """
         if batch.digest in self._batches:
             return False
         if (weight := batch_weight(batch.transactions, self._weigh)) > BATCH_WEIGHT_MAX:
-            raise Refused("batch.too_heavy", f"{weight}; the limit is {BATCH_WEIGHT_MAX}")
+            raise Refused(
+                "batch.too_heavy", f"the batch's weight is {weight}; the limit is {BATCH_WEIGHT_MAX}"
+            )
         is_guest = False
         if not self._has_room(batch.author, len(batch.raw)):
             if batch.digest not in self._wanted:
@@ -185,20 +192,22 @@ class Mempool:
         return True
 
     def make_room(self, author: bytes, batch_bytes: int, parts: int = 1) -> None:
-        """Drop the newest batches of a peer, until another fits that waited elsewhere for longer."""
+        """Drop a peer's newest batches until an older, forwarded one fits."""
         own = [d for d, h in self._batches.items() if h.batch.author == author and d not in self._wanted]
         while own and author != self.key and not self._has_room(author, batch_bytes, parts):
             self._drop_batch(own.pop())
 
     def may_add(self, author: bytes, batch_bytes: int, parts: int = 1) -> bool:
-        """Whether a batch of this author would fit: asked before its signatures are verified. The author's share is
-        one of so many `parts` of a full one."""
+        """Return whether a batch would fit its author's quota, divided by `parts`.
+
+        Call this before verifying signatures.
+        """
         return self._has_room(author, batch_bytes, parts)
 
     def pin(self, batches: Iterable[VerifiedBatch], height: int) -> None:
-        """Keep the batches of a promised proposal at hand until `height` is committed, whatever becomes of the pool.
+        """Keep the batches of a proposal in the vote log available until `height` is committed.
 
-        They are not offered to a block: the proposal is.
+        Pinned batches are not offered for new blocks, because their proposal will be re-proposed.
         """
         self._pinned = {batch.digest: batch for batch in batches}
         self._pinned_height = height
@@ -209,8 +218,10 @@ class Mempool:
         return held.batch if held is not None else self._pinned.get(digest)
 
     def weigh_anew(self, tip_time_ms: int) -> None:
-        """Other rules are in force, and what waits may be heavier. What is too heavy now goes; the transactions of our
-        own batches wait for another one."""
+        """Recompute weights after a protocol upgrade and drop what is too heavy.
+
+        Dropped local batches become pending again.
+        """
         for identifier, transaction in list(self._pending.items()):
             if weight_of(transaction.value, self._weigh) > TRANSACTION_WEIGHT_MAX:
                 self._drop_pending(identifier)
@@ -222,12 +233,12 @@ class Mempool:
                     self._admit_first(held.batch.transactions, tip_time_ms)
 
     def weight(self, batch: VerifiedBatch) -> int:
-        """What executing a batch costs, before state adds anything; remembered of what is in the pool."""
+        """Return a batch's static weight, which is cached for batches in the pool."""
         held = self._batches.get(batch.digest)
         return held.weight if held is not None else batch_weight(batch.transactions, self._weigh)
 
     def holds(self, raw: bytes) -> bool:
-        """Whether a batch with these very bytes is held. Compares, and hashes nothing."""
+        """Return whether a batch with exactly these bytes is held, without hashing them."""
         return any(held.batch.raw == raw for held in self._batches.values())
 
     def missing(self, digests: Iterable[bytes]) -> list[bytes]:
@@ -235,14 +246,14 @@ class Mempool:
         return [digest for digest in digests if digest not in self._batches and digest not in self._pinned]
 
     def want(self, digests: Iterable[bytes]) -> None:
-        """These are named by a proposal: their bytes are welcome from anybody."""
+        """Mark batches as needed by a proposal, so that any peer may supply them."""
         for digest in digests:
             self._wanted[digest] = self._wanted.pop(digest, -1) + 1
             if len(self._wanted) > WANTED_MAX:
                 self._unwant(next(iter(self._wanted)))
 
     def unwant(self, digests: Iterable[bytes]) -> None:
-        """The proposal that named these is given up."""
+        """Unmark the batches of an abandoned proposal."""
         for digest in digests:
             self._unwant(digest)
 
@@ -255,7 +266,7 @@ class Mempool:
         return digest in self._wanted
 
     def was_wanted(self, digest: bytes) -> bool:
-        """Whether a proposal waited for it not long ago: whoever answers now is late, and no more."""
+        """Return whether a proposal recently needed the batch, so that a late response is not a fault."""
         return digest in self._wanted_before
 
     def was_decided(self, digest: bytes) -> bool:
@@ -263,8 +274,10 @@ class Mempool:
         return digest in self._decided
 
     def overdue(self) -> list[VerifiedBatch]:
-        """Our own batches that peers may have missed: held for four ticks, then eight, sixteen, … Asked once a tick.
-        Under load a batch waits for a second or two, and is no sooner decided for being sent again."""
+        """Return the local batches to resend, after 4, 8, 16, … ticks. Call this once per tick.
+
+        The backoff matters because batches wait a second or two under load, and resending does not speed them up.
+        """
         own = [held for held in self._batches.values() if held.batch.author == self._key.public]
         for place, held in enumerate(own):
             held.ticks = held.ticks + 1 if place < OVERDUE_MAX else -1
@@ -285,9 +298,11 @@ class Mempool:
         tip_time_ms: int,
         seen: Container[bytes],
     ) -> None:
-        """The block of `height` was committed: forget its batches, what is pending of its transactions, guests, what
-        proposals waited for, and every other batch that can do nothing any more, because all it holds was included
-        (`seen`) or has expired."""
+        """Clean up after a commit.
+
+        Drop the block's batches and transactions, guests, outstanding requests, and batches whose transactions are
+        all included (`seen`) or expired.
+        """
         oldest = self._oldest()
         for digest in batches:
             self._drop_batch(digest)
@@ -310,8 +325,7 @@ class Mempool:
     def take_back(
         self, batches: Sequence[VerifiedBatch], postponed: Collection[bytes], tip_time_ms: int
     ) -> None:
-        """Of what was sealed here and decided, take these transactions in again, before what came since: their block
-        had no weight left. Who led it has had its turn."""
+        """Readmit postponed local transactions at the front of the queue, and record which author led their block."""
         if batches and postponed:
             self._led_at.pop(batches[0].author, None)
             self._led_at[batches[0].author] = tip_time_ms
@@ -330,18 +344,21 @@ class Mempool:
         return expired
 
     def waiting_since(self, height: int, heights: int) -> bytes | None:
-        """The digest of a batch that primaries pass over, if there is one: the oldest of its author here, and for so
-        many heights neither decided itself nor waiting behind another that was. A long queue is no censorship."""
+        """Return the digest of a batch that primaries are skipping, if any.
+
+        It is its author's oldest, and none of that author's oldest batches has been decided for `heights` heights.
+        A long queue is not censorship.
+        """
         for author, first in self._oldest().items():
             if height - max(first.came_at, self._authors[author].served_at) >= heights:
                 return first.batch.digest
         return None
 
-    # Figures
+    # Statistics
 
     @property
     def key(self) -> bytes:
-        """Whose batches are sealed here."""
+        """The node key that signs local batches."""
         return self._key.public
 
     @property
@@ -356,12 +373,12 @@ class Mempool:
 
     @property
     def retry_after_ms(self) -> int:
-        """When whoever found it full may come again."""
+        """The retry delay to suggest if the pool is full."""
         return self._limits.retry_after_ms
 
     @property
     def pending_count(self) -> int:
-        """Admitted and not sealed yet."""
+        """The number of admitted transactions that are not batched yet."""
         return len(self._pending)
 
     @property
@@ -387,17 +404,17 @@ class Mempool:
         """The end of validity (block time, ms) of a transaction that is held, or None."""
         return self._known.get(identifier)
 
-    # Inner book-keeping
+    # Internal bookkeeping
 
     def _admit_first(self, transactions: Sequence[Verified[Transaction]], tip_time_ms: int) -> None:
-        """Before what came since, in their order."""
+        """Readmit transactions at the front of the queue, in their original order."""
         for transaction in reversed(transactions):
-            with contextlib.suppress(Refused):  # expired, or as any other that finds the pool full
+            with contextlib.suppress(Refused):  # The transaction has expired, or the pool is full.
                 self.admit(transaction, tip_time_ms, again=True)
                 self._pending.move_to_end(transaction.id, last=False)
 
     def _oldest(self) -> dict[bytes, _Held]:
-        """Of each author, the batch that was here first."""
+        """Return each author's oldest batch."""
         oldest: dict[bytes, _Held] = {}
         for held in self._batches.values():
             oldest.setdefault(held.batch.author, held)
@@ -411,7 +428,7 @@ class Mempool:
             self._wanted_before.popitem(last=False)
 
     def _author(self, author: bytes) -> _Author:
-        """What is held of an author, to be read."""
+        """Return an author's usage, for reading only."""
         return self._authors.get(author) or _Author()
 
     def _has_room(self, author: bytes, more_bytes: int, parts: int = 1) -> bool:

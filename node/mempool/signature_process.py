@@ -1,12 +1,12 @@
-"""The process that checks signatures for a node, and knows nothing else of it: see `node.mempool.signatures`.
+"""The standalone signature verifier process (see `node.mempool.signatures`).
 
-It reads from standard input, which is a socket of the node's, and writes there too. Standard output is not heard:
-whatever a library prints where it is imported is no answer.
+It reads from and writes to standard input, which is a socket to the node. Standard output is ignored, because libraries
+may print to it on import.
 
-    asked      count (2 bytes, big endian, 1 to CLAIMS_MAX), then so many claims of 128 bytes
-    answered   a byte for each, 1 where the signature is good, in the order in which was asked
+    request     count (2 bytes, big endian, 1 to CLAIMS_MAX), then that many claims of 128 bytes
+    response    one byte per claim, in order: 1 if the signature is valid
 
-It ends where its input ends: with the node, however that ended.
+The process exits at the end of its input, which happens however the node stops.
 """
 
 from __future__ import annotations
@@ -20,15 +20,18 @@ from consilium.ledger.crypto import CLAIM_BYTES, verify_claims
 
 COUNT_BYTES: Final = 2
 CLAIMS_MAX: Final = 64
-"""What is asked at once: some 3 ms of work. Several processes share a large batch, and what is urgent waits little."""
+"""The signatures per request, about 3 ms of work.
+
+Small requests spread across processes and keep urgent ones from waiting.
+"""
 
 
 def answer_all(asked: BinaryIO, answers: BinaryIO) -> None:
-    """Answer until the input ends. Raises ValueError where it is no request."""
+    """Answer requests until the input ends. Raises ValueError for a malformed request."""
     while len(head := asked.read(COUNT_BYTES)) == COUNT_BYTES:
         count = int.from_bytes(head, "big")
         if not 1 <= count <= CLAIMS_MAX:
-            raise ValueError(f"{count} claims; 1 to {CLAIMS_MAX} are asked at once")
+            raise ValueError(f"a request must have 1 to {CLAIMS_MAX} signatures, but has {count}")
         claims = asked.read(count * CLAIM_BYTES)
         if len(claims) < count * CLAIM_BYTES:
             return
@@ -37,7 +40,7 @@ def answer_all(asked: BinaryIO, answers: BinaryIO) -> None:
 
 
 def main() -> None:
-    """Run until the node is gone. Signals that a whole group gets are for the node, which ends this."""
+    """Run until the node exits. Signals to the process group are ignored, because the node stops this process."""
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)
     with contextlib.suppress(ConnectionError), open(sys.stdin.fileno(), "wb", 0, closefd=False) as answers:

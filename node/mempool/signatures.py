@@ -1,11 +1,11 @@
-"""Clients' signatures are checked in a process of their own, so that nothing else of the node waits for them.
+"""Verify client signatures in separate processes, so that they do not slow down the node.
 
-A check takes 40 µs without the interpreter and some 3 µs with it. A thread would ask for the interpreter after each,
-and take it from one that executes a block. So a node decodes what it gets and sends *claims* (key, digest, signature:
-128 bytes) to a process that does nothing else; what comes back is one byte for each.
+A check takes 40 µs without the GIL and about 3 µs with it. A thread would reacquire the GIL after each check and
+interrupt block execution. The node therefore sends *claims* (key, digest and signature, 128 bytes) to a dedicated
+process, which returns one byte for each.
 
-A process that ends, or says nothing for too long, is replaced, and what it was asked is checked in a thread of the node
-instead: whoever waits waits longer, and nothing else changes. Both ask the same function of the same library.
+A process that exits or stalls is replaced, and its outstanding claims are verified in a thread by the same
+function. Callers see only a delay.
 """
 
 from __future__ import annotations
@@ -45,20 +45,22 @@ from consilium.runtime.threads import checked, entered
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "consilium.node.mempool.signature_process")
 INLINE_TRANSACTIONS_MAX: Final = 2
-"""So few are checked where they arrive: to a process or a thread and back takes longer than a signature."""
+"""Up to this many transactions are verified on the event loop, which is faster than a round trip."""
 ASKED_AHEAD: Final = 2 * CLAIMS_MAX
-"""A process that is asked fewer claims is asked more: it works on one piece and goes on with the next. The rest waits
-here, so that what is urgent can come first."""
+"""The number of claims in flight per process. The rest is queued here, so that urgent work can go first."""
 BATCHES_SHARE: Final = 3
-"""While both wait, so many claims of batches are checked for one of clients: whoever sends batches without end, of
-transactions that anybody can sign, slows clients down and no more."""
+"""The number of batch claims verified per client claim under contention, so that a flood of batches cannot starve
+clients.
+"""
 OPENED_PER_TURN_BYTES: Final = 128 * 1024
-"""After decoding so many bytes, a millisecond or two of work, everybody else on the event loop has a turn. Batches and
-what clients hand in are counted by themselves."""
+"""The bytes decoded (a millisecond or two of work) before yielding to the event loop.
+
+Batches and client submissions have separate budgets.
+"""
 OPENED_EACH_BYTES: Final = 128
-"""A transaction counts as so many more: to refuse an empty one takes time too."""
+"""The fixed cost added per transaction, because rejecting an empty one takes time too."""
 ANSWER_TIMEOUT_S: Final = 20.0
-"""A process that says nothing for so long, though it was asked, is replaced. It may share its core with many."""
+"""A process that does not respond for this long is replaced. The limit is generous because its core may be busy."""
 POLL_S: Final = 1.0
 STABLE_S: Final = 60.0
 """A process that ends sooner than this, for example because an import fails, is restarted with a growing delay."""
@@ -68,23 +70,23 @@ _log = structlog.get_logger("consilium.checking")
 
 
 class _Lost(Exception):
-    """The process that was asked has gone."""
+    """The verifier process exited before responding."""
 
 
 class _Piece(NamedTuple):
-    """Claims that are checked together, and where the answer goes: a byte for each, as `crypto.verify_claims`."""
+    """A group of claims and the future for their results, one byte each as in `crypto.verify_claims`."""
 
     claims: bytes
     answer: asyncio.Future[bytes]
 
     @property
     def size(self) -> int:
-        """How many claims."""
+        """The number of claims."""
         return len(self.claims) // CLAIM_BYTES
 
 
 class _Process(asyncio.Protocol):
-    """A process that checks, and what it was asked and has not answered, oldest first. `idle` is called when it has."""
+    """The connection to one verifier process, with its outstanding requests. `idle` is called after each response."""
 
     def __init__(self, idle: Callable[[], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -92,13 +94,13 @@ class _Process(asyncio.Protocol):
         self._transport: asyncio.WriteTransport | None = None
         self._asked: deque[_Piece] = deque()
         self.claims = 0
-        """Asked and not answered yet."""
+        """The number of outstanding claims."""
         self._found = b""
         self._heard_s = 0.0
         self.lost = asyncio.Event()
 
     def ask(self, piece: _Piece) -> None:
-        """Its answer is given, or _Lost."""
+        """Send a request. Its future gets the result or a `_Lost` error."""
         if self._transport is None or self.lost.is_set():
             _lose(piece)
             return
@@ -110,29 +112,28 @@ class _Process(asyncio.Protocol):
 
     @property
     def has_room(self) -> bool:
-        """Whether it should be asked more."""
+        """Whether the process can take another request."""
         return self.claims < ASKED_AHEAD and not self.lost.is_set()
 
     @property
     def silent_s(self) -> float:
-        """For how long it has owed an answer without a word."""
+        """The seconds since the process last responded while it had outstanding requests."""
         return self._loop.time() - self._heard_s if self._asked else 0.0
 
     def abort(self) -> None:
-        """Hear it no more."""
+        """Close the connection."""
         if self._transport is not None:
             self._transport.abort()
 
     # asyncio.Protocol
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """The process can be asked."""
         self._transport = cast(asyncio.WriteTransport, transport)
 
     def data_received(self, data: bytes) -> None:
-        """Hand out answers, in the order in which was asked."""
+        """Resolve outstanding requests in order."""
         self._heard_s = self._loop.time()
-        if data.translate(None, ANSWERS):  # whatever that is, it is no answer, and hides where answers begin
+        if data.translate(None, ANSWERS):  # An invalid byte makes the response boundaries unknown.
             self.abort()
             return
         found = self._found + data
@@ -143,26 +144,25 @@ class _Process(asyncio.Protocol):
                 answer.set_result(found[:count])
             found = found[count:]
         self._found = found
-        if found and not self._asked:  # nobody asked for that
+        if found and not self._asked:  # The process sent more results than were requested.
             self.abort()
         self._idle()
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Whoever waits is told."""
+        """Notify pending callers that the verifier process has disconnected."""
         self.lost.set()
         while self._asked:
             _lose(self._asked.popleft())
 
 
 class _Turns:
-    """What is decoded in one turn of the event loop, for however many: what is left comes in the next ones, first come,
-    first served."""
+    """Limits the bytes decoded per event loop iteration across all callers, first come, first served."""
 
     def __init__(self) -> None:
         self._spent_bytes = 0
 
     async def opened(self, raws: Sequence[bytes], chain_id: bytes) -> list[Opened | Refused]:
-        """Raw transactions, each decoded when there is room for it, or why it is refused."""
+        """Decode raw transactions within the budget, and return each one or its error."""
         found: list[Opened | Refused] = []
         for raw in raws:
             while self._spent_bytes >= OPENED_PER_TURN_BYTES:  # noqa: ASYNC110 - it waits for a turn of the loop
@@ -181,9 +181,9 @@ class _Turns:
 
 
 class Checker:
-    """See the module. Without processes, or until `run` has started one, threads check.
+    """Verifies transaction signatures in worker processes, or in threads while none is running.
 
-    What waits is bounded by those who ask: the room of the mempool, and a batch of each peer.
+    Callers bound the queues: the mempool's free space for clients, and one batch per peer.
     """
 
     def __init__(self, processes: int = 0) -> None:
@@ -193,11 +193,11 @@ class Checker:
         self._others: deque[_Piece] = deque()
         self._batch_turns, self._other_turns = _Turns(), _Turns()
         self._ahead = 0
-        """How many claims of batches were put before those of clients, less what these got for it."""
+        """The number of batch claims served ahead of waiting client claims, net of the clients' share."""
 
     @property
     def process_count(self) -> int:
-        """How many processes check at the moment."""
+        """The number of running verifier processes."""
         return len(self._alive)
 
     async def run(self) -> None:
@@ -210,13 +210,13 @@ class Checker:
     async def transactions(
         self, raws: Sequence[bytes], chain_id: bytes
     ) -> list[Verified[Transaction] | Refused]:
-        """Raw transactions, each verified, or why it is refused."""
+        """Verify raw transactions, and return each one or its error."""
         return await self._verified(raws, chain_id, self._others, self._other_turns)
 
     async def batch(self, batch: Batch, digest: Digest, raw: bytes) -> VerifiedBatch:
-        """As `ledger.batch.verify_opened`, of what `open_batch` returned for `raw`. Raises Refused.
+        """Verify the result of `open_batch`, like `ledger.batch.verify_opened`. Raises Refused.
 
-        Batches come before whatever else waits: the next block may need this one.
+        Batches have priority, because the next block may need them.
         """
         verified: list[Verified[Transaction]] = []
         answers = await self._verified(batch.transactions, batch.chain_id, self._batches, self._batch_turns)
@@ -240,7 +240,7 @@ class Checker:
         return [one if isinstance(one, Refused) else _found(one, bool(next(good))) for one in opened]
 
     async def _check(self, claims: Sequence[bytes], queue: deque[_Piece]) -> bytes:
-        """A byte for each claim of these pieces."""
+        """Verify groups of claims, and return one result byte per claim."""
         if not self._alive:
             return await checked(verify_claims, b"".join(claims))
         pieces = [_Piece(one, asyncio.get_running_loop().create_future()) for one in claims]
@@ -250,7 +250,7 @@ class Checker:
             answers = await asyncio.gather(*(piece.answer for piece in pieces), return_exceptions=True)
         except asyncio.CancelledError:
             for piece in pieces:
-                with contextlib.suppress(ValueError):  # it is asked already
+                with contextlib.suppress(ValueError):  # The request was already sent.
                     queue.remove(piece)
             raise
         return b"".join(
@@ -261,17 +261,17 @@ class Checker:
         )
 
     def _hand_out(self) -> None:
-        """Ask whoever has least to do, while somebody has room."""
+        """Send queued requests to the least loaded process while any has capacity."""
         while self._batches or self._others:
             process = min((one for one in self._alive if one.has_room), key=_owed, default=None)
             if process is None:
                 return
             piece = self._next()
-            if not piece.answer.done():  # whoever asked may have gone
+            if not piece.answer.done():  # The caller may have been cancelled.
                 process.ask(piece)
 
     def _next(self) -> _Piece:
-        """What comes next of what waits: a batch's, unless it is a client's turn."""
+        """Return the next queued request, preferring batches unless clients are due their share."""
         if self._others and (not self._batches or self._ahead >= BATCHES_SHARE * CLAIMS_MAX):
             piece = self._others.popleft()
             self._ahead = max(0, self._ahead - BATCHES_SHARE * piece.size)
@@ -290,15 +290,15 @@ class Checker:
                 OSError,
                 RuntimeError,
                 subprocess.SubprocessError,
-            ) as error:  # no file, no memory, no thread
+            ) as error:  # The system is out of files, memory or threads.
                 _log.warning("checking.not_started", error=str(error))
             failures = 1 if monotonic_s() - began_s >= STABLE_S else failures + 1
             await asyncio.sleep(RESTART.delay_s(failures))
 
     async def _attend(self) -> None:
-        """Start a process, and stay with it until it ends or falls silent.
+        """Start a verifier process, and monitor it until it exits or stalls.
 
-        Raises OSError, RuntimeError or SubprocessError where it cannot start.
+        Raises OSError, RuntimeError or SubprocessError if it cannot start.
         """
         own, other = socket.socketpair()
         with own, other:
@@ -333,8 +333,8 @@ def _lose(piece: _Piece) -> None:
 @contextlib.contextmanager
 def _running(stream: int) -> Iterator[None]:
     environment = {name: value for name, value in os.environ.items() if name not in SECRETS}
-    # In a group of its own: what a terminal sends is for the node, and a group that nobody is left to continue is ended
-    # by the kernel where it is stopped.
+    # Use a separate process group, so that terminal signals go only to the node and the kernel ends the process if
+    # it is stopped and orphaned.
     with subprocess.Popen(
         PROGRAM, stdin=stream, stdout=subprocess.DEVNULL, env=environment, process_group=0
     ) as process:
@@ -358,7 +358,7 @@ async def _until(event: asyncio.Event, timeout_s: float) -> None:
 
 
 def verify_all(raws: Sequence[bytes], chain_id: bytes) -> list[Verified[Transaction] | Refused]:
-    """Raw transactions, each verified, or why it is refused. Blocks."""
+    """Verify raw transactions in the calling thread, and return each one or its error."""
     answers: list[Verified[Transaction] | Refused] = []
     for raw in raws:
         try:

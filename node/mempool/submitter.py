@@ -1,6 +1,6 @@
-"""A node's own transactions: signed with its institution's wallet, submitted to its own pool, waited for.
+"""Submit the node's own operations: sign them with the institution's wallet, admit them locally, and await the result.
 
-Nothing here decides anything; whether a statement is right is the contracts' affair, on every node alike.
+Contracts validate them like any other transaction.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ REVOKED: Final = "identity.key_not_authorised"
 
 
 class Entrance(Protocol):
-    """What takes transactions in at this node, and tells what became of them."""
+    """Admits transactions at this node and reports their outcomes."""
 
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]: ...
 
@@ -30,15 +30,15 @@ class Entrance(Protocol):
 
 
 class Submits(Protocol):
-    """Who has operations decided for an institution: `Submitter`, or its session with somebody's node."""
+    """Submits operations for an institution, through `Submitter` or a session with a remote node."""
 
     async def submit(self, operation: Operation) -> str:
-        """Submit one operation, and wait until it is decided. Returns "ok", or the code of the refusal."""
+        """Submit one operation and wait for its commit. Return "ok" or the error code."""
         ...
 
 
 class Submitter:
-    """Signs with `wallet`, and hands in at this node's own entrance."""
+    """Signs operations with `wallet` and submits them to this node's mempool."""
 
     def __init__(
         self,
@@ -56,17 +56,18 @@ class Submitter:
 
     @property
     def institution(self) -> bytes:
-        """In whose name (16 bytes)."""
+        """The 16-byte id of the submitting institution."""
         return self._wallet.identity
 
     async def submit(self, operation: Operation) -> str:
-        """Submit one operation, and wait until it is decided. Returns "ok", or the code of the refusal.
+        """Submit one operation and wait for its commit. Return "ok" or the error code.
 
-        `rpc.timeout`: not decided in time; it may still be.
+        After `rpc.timeout`, the operation may still be committed.
         """
         key = self._wallet.signing
         code = await self._submit(operation, key)
-        if code == REVOKED and self._wallet.signing is not key:  # the wallet's key was replaced on the way
+        # The wallet's key was rotated in the meantime.
+        if code == REVOKED and self._wallet.signing is not key:
             return await self._submit(operation, self._wallet.signing)
         return code
 

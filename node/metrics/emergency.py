@@ -1,4 +1,4 @@
-"""What a node counts about emergencies, for monitors: alarms that somebody should hear."""
+"""Prometheus metrics and alarms for emergency access."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ COUNTED: Final = {
 
 
 class EmergencyMetrics:
-    """See the module; `node.metrics.registry` has one."""
+    """The emergency access metrics in a node's registry."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self._events = Counter(*named("consilium_emergency_events"), ["kind"], registry=registry)
@@ -32,14 +32,14 @@ class EmergencyMetrics:
         self._alarm = Gauge(*named("consilium_summary_log_alarm"), registry=registry)
 
     def committed(self, events: Iterable[Event]) -> None:
-        """Events of a block."""
+        """Count a block's emergency events."""
         for event in events:
             kind = COUNTED.get(event.kind)
             if kind is not None:
                 self._events.labels(kind).inc()
 
     def looked(self, alarms: Alarms) -> None:
-        """The alarms as they are now."""
+        """Update the gauges from the current alarms."""
         self._open.set(sum(owed.open for owed in alarms.institutions))
         self._overdue.set(sum(len(owed.overdue) for owed in alarms.institutions))
         self._unreported.set(alarms.unreported)

@@ -1,7 +1,7 @@
-"""What a node counts about itself, in Prometheus' terms. One registry per node: several nodes share a process in tests.
+"""A node's Prometheus metrics. Each node has its own registry, because tests run several nodes in one process.
 
-Callers use the typed methods, so that names of series and of labels stand here alone. Labels have few values each
-(codes of the catalogue, kinds, lanes): never an id, which would be both a leak and an unbounded memory.
+Callers use typed methods, so series and label names appear only here. Labels have low cardinality (error codes,
+kinds, channels). They never contain ids, which would leak data and use unbounded memory.
 
 Source: prometheus.io/docs/practices/naming.
 """
@@ -30,7 +30,8 @@ _FAST_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.
 _LAG_S: Final = tuple(
     ms / 1e3 for ms in (1, 2.5, 5, 7.5, 10, 12.5, 15, 17.5, 20, 25, 30, 50, 100, 250, 1_000)
 )
-"""Close together up to what is too late (docs/performance.md): a quantile is no finer than its bucket."""
+"""These buckets are dense around the acceptable lag (docs/performance.md), because buckets limit quantile precision.
+"""
 _SLOW_S: Final = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 _COUNTS: Final = (0, 1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000)
 
@@ -38,13 +39,12 @@ _log = structlog.get_logger("consilium.metrics")
 
 
 class _Careful(Collector):
-    """What a part of the node says of itself, or nothing where that fails: the other figures are still to be had."""
+    """A collector wrapper that logs failures, so that one failing collector does not break the scrape."""
 
     def __init__(self, inner: Collector) -> None:
         self._inner = inner
 
     def collect(self) -> Iterator[Metric]:
-        """For the registry."""
         try:
             found = list(self._inner.collect())
         except Exception as error:  # noqa: BLE001 - a figure that cannot be had takes none of the others along; it is logged
@@ -54,14 +54,13 @@ class _Careful(Collector):
 
 
 class _Running(Collector):
-    """What the mesh and the driver count by themselves, read when somebody asks."""
+    """Collects the counters of the mesh and the consensus driver."""
 
     def __init__(self, mesh: MeshMetrics, view_changes: Callable[[], int]) -> None:
         self._mesh = mesh
         self._view_changes = view_changes
 
     def collect(self) -> Iterator[CounterMetricFamily]:
-        """For the registry."""
         mesh = self._mesh
         for name, value in (
             ("consilium_view_changes", self._view_changes()),
@@ -86,13 +85,12 @@ class _Running(Collector):
 
 
 class _Syncing(Collector):
-    """How far a snapshot is that is fetched, read from the status when somebody asks."""
+    """Collects snapshot synchronisation progress."""
 
     def __init__(self, status: Callable[[], dict[str, Any]]) -> None:
         self._status = status
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """For the registry."""
         status = self._status()
         fetching = status["fetching"] or {}
         for name, value in (
@@ -106,14 +104,13 @@ class _Syncing(Collector):
 
 
 class _Ending(Collector):
-    """How long certificates and the like have yet, read when somebody asks."""
+    """Collects the time until certificates and other items expire."""
 
     def __init__(self, soon: Callable[[], int], left_s: Callable[[], Mapping[str, float]]) -> None:
         self._soon = soon
         self._left_s = left_s
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """For the registry."""
         yield GaugeMetricFamily(*named("consilium_ending_soon"), value=self._soon())
         left = GaugeMetricFamily(*named("consilium_ends_in_seconds"), labels=["what"])
         for what, value in self._left_s().items():
@@ -122,58 +119,54 @@ class _Ending(Collector):
 
 
 class _Disks(Collector):
-    """How much room there is, read from the status when somebody asks."""
+    """Collects disk usage."""
 
     def __init__(self, usage: Callable[[], Mapping[str, Any]]) -> None:
         self._usage = usage
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """For the registry."""
         usage = self._usage()
-        if "free" in usage:  # nothing was measured yet, or nothing could be
+        if "free" in usage:  # It is absent before the first measurement, or if measuring failed.
             yield GaugeMetricFamily(*named("consilium_disk_free_bytes"), value=usage["free"])
             yield GaugeMetricFamily(*named("consilium_disk_warning"), value=int(bool(usage["warning"])))
 
 
 class Watching(Protocol):
-    """Which accepted rules the program lacks."""
+    """Reports the approved contract versions that this program lacks."""
 
     @property
     def missing(self) -> Sequence[object]: ...
 
 
 class _Lacking(Collector):
-    """Read when somebody asks."""
+    """Collects the number of missing contract versions."""
 
     def __init__(self, watch: Watching) -> None:
         self._watch = watch
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """For the registry."""
         yield GaugeMetricFamily(*named("consilium_rules_missing"), value=len(self._watch.missing))
 
 
 class _Beside(Collector):
-    """What does not work beside agreement, read when somebody asks."""
+    """Collects the failing components and dropped log lines."""
 
     def __init__(self, failing: Callable[[], int], lines_dropped: Callable[[], int]) -> None:
         self._failing = failing
         self._lines_dropped = lines_dropped
 
     def collect(self) -> Iterator[GaugeMetricFamily | CounterMetricFamily]:
-        """For the registry."""
         yield GaugeMetricFamily(*named("consilium_parts_failing"), value=self._failing())
         yield CounterMetricFamily(*named("consilium_log_lines_dropped"), value=self._lines_dropped())
 
 
 class _Clock(Collector):
-    """How this host's clock stands beside the validators', read from the status when somebody asks."""
+    """Collects the clock skew and the age of the last freshness check."""
 
     def __init__(self, status: Callable[[], dict[str, Any]]) -> None:
         self._status = status
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """For the registry."""
         status = self._status()
         yield GaugeMetricFamily(*named("consilium_clock_ahead_seconds"), value=status["ahead_ms"] / 1000)
         confirmed_ms = status["confirmed_age_ms"]
@@ -182,7 +175,7 @@ class _Clock(Collector):
 
 
 class Untold(Protocol):
-    """Of a custodian: on how many verdicts the ledger does not know all releases, and when the oldest left (ms)."""
+    """A custodian's count of verdicts with unattested releases, and the time of the oldest in milliseconds."""
 
     @property
     def untold(self) -> int: ...
@@ -192,7 +185,7 @@ class Untold(Protocol):
 
 
 class _Owing(Collector):
-    """What a custodian has released or erased and the ledger has not been told of, read when somebody asks."""
+    """Collects a custodian's unattested releases and erasures."""
 
     def __init__(self, releases: Untold, unattested: Callable[[], int], clock_ms: Callable[[], int]) -> None:
         self._releases = releases
@@ -200,7 +193,6 @@ class _Owing(Collector):
         self._clock_ms = clock_ms
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """For the registry."""
         waiting, since_ms = self._releases.untold, self._releases.untold_since_ms
         age_s = 0.0 if since_ms is None else max(0, self._clock_ms() - since_ms) / 1000
         for name, value in (
@@ -212,20 +204,19 @@ class _Owing(Collector):
 
 
 class _Letters(Collector):
-    """How many sealed letters the vault has, read when somebody asks."""
+    """Collects the count and size of stored private data."""
 
     def __init__(self, totals: Callable[[], LetterTotals]) -> None:
         self._totals = totals
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """For the registry."""
         totals = self._totals()
         yield GaugeMetricFamily(*named("consilium_letters"), value=totals.letters)
         yield GaugeMetricFamily(*named("consilium_letter_bytes"), value=totals.bytes)
 
 
 class Checking(Protocol):
-    """How many processes check signatures at the moment."""
+    """Reports the number of running signature verifier processes."""
 
     @property
     def process_count(self) -> int: ...
@@ -245,7 +236,7 @@ class Metrics:
         self._readings_alarm = Gauge(*named("consilium_own_readings_alarm"), registry=self.registry)
 
     def own_readings(self, owed: Owed) -> None:
-        """Readings of the institution's own records that the chain has no commitment to."""
+        """Record the backlog of uncommitted local reads."""
         self._uncommitted.set(owed.count)
         self._readings_alarm.set(int(owed.is_overdue or bool(owed.damage)))
 
@@ -287,7 +278,7 @@ class Metrics:
         self._slow_subscribers = Counter(*named("consilium_rpc_slow_subscribers"), registry=registry)
 
     def committed(self, height: int, outcomes: dict[str, int]) -> None:
-        """A block is durable; `outcomes` counts its transactions: executed, or skipped without a receipt."""
+        """Record a committed block. `outcomes` counts its executed and skipped transactions."""
         self._height.set(height)
         self._blocks.inc()
         self._block_transactions.observe(sum(outcomes.values()))
@@ -295,112 +286,114 @@ class Metrics:
             self._child(self._transactions, outcome).inc(count)
 
     def at(self, height: int) -> None:
-        """The height after a start or a catch-up by snapshot."""
+        """Set the height after startup or a snapshot sync."""
         self._height.set(height)
 
     def view(self, view: int) -> None:
-        """The view now."""
+        """Set the current consensus view."""
         self._view.set(view)
 
     def watch(self, mesh: MeshMetrics, view_changes: Callable[[], int]) -> None:
-        """Show from now on what these count, since their beginning. Once."""
+        """Register the mesh and view change counters. Call this once."""
         self._show(_Running(mesh, view_changes))
 
     def syncing(self, status: Callable[[], dict[str, Any]]) -> None:
-        """Show from now on what this status says of snapshots. Once."""
+        """Register the snapshot metrics. Call this once."""
         self._show(_Syncing(status))
 
     def disks(self, usage: Callable[[], Mapping[str, Any]]) -> None:
-        """Show from now on what this says of the disks' room. Once."""
+        """Register the disk metrics. Call this once."""
         self._show(_Disks(usage))
 
     def ending(self, soon: Callable[[], int], left_s: Callable[[], Mapping[str, float]]) -> None:
-        """Show from now on how much ends soon by itself, and how long the first has yet. Once."""
+        """Register the expiry metrics. Call this once."""
         self._show(_Ending(soon, left_s))
 
     def owing(self, releases: Untold, unattested: Callable[[], int], clock_ms: Callable[[], int]) -> None:
-        """Show from now on which releases are untold, and how many erasures are unattested. Once."""
+        """Register the metrics for unattested releases and erasures. Call this once."""
         self._show(_Owing(releases, unattested, clock_ms))
 
     def letters(self, totals: Callable[[], LetterTotals]) -> None:
-        """Show from now on how many sealed letters there are. Once."""
+        """Register the private data metrics. Call this once."""
         self._show(_Letters(totals))
 
     def checking(self, checker: Checking) -> None:
-        """Show from now on how many processes this has."""
+        """Register the count of signature verifier processes."""
         self._checking.set_function(lambda: checker.process_count)
 
     def clock(self, status: Callable[[], dict[str, Any]]) -> None:
-        """Show from now on what this status says of the clock. Once."""
+        """Register the clock metrics. Call this once."""
         self._show(_Clock(status))
 
     def rules(self, watch: Watching) -> None:
-        """Show from now on how many rules this misses. Once."""
+        """Register the count of missing contract versions. Call this once."""
         self._show(_Lacking(watch))
 
     def beside(self, failing: Callable[[], int], lines_dropped: Callable[[], int]) -> None:
-        """Show from now on how many parts fail, and how many lines the log lacks. Once."""
+        """Register the counts of failing components and dropped log lines. Call this once."""
         self._show(_Beside(failing, lines_dropped))
 
     def _show(self, collector: Collector) -> None:
         self.registry.register(_Careful(collector))
 
     def executed(self, seconds: float) -> None:
-        """A block was executed."""
+        """Record a block's execution time."""
         self._execute.observe(seconds)
 
     def synced(self, store: str, seconds: float) -> None:
-        """A synced write; `store` is `chain` or `promise`."""
+        """Record the duration of a synced write. `store` is `chain` or `promise`."""
         self._child(self._fsync, store).observe(seconds)
 
     def commit_latency(self, seconds: float) -> None:
-        """A transaction that this node admitted is committed."""
+        """Record the time from a transaction's admission to its commit."""
         self._commit.observe(seconds)
 
     def mempool(self, transactions: int, bytes_held: int) -> None:
-        """What waits now."""
+        """Set the mempool's size."""
         self._mempool.set(transactions)
         self._mempool_bytes.set(bytes_held)
 
     def refused(self, code: str, count: int = 1) -> None:
-        """Refusals with a code of the catalogue."""
+        """Count rejected transactions by error code."""
         self._child(self._refused, code).inc(count)
 
     def peers(self, connected: int) -> None:
-        """Peers connected now."""
+        """Set the number of connected peers."""
         self._peers.set(connected)
 
     def released(self, outcome: str) -> None:
-        """A custodian was asked to release: "ok", or the code of the refusal."""
+        """Count a release request by its outcome, "ok" or an error code."""
         self._releases.labels(outcome).inc()
 
     def attested(self, outcome: str, count: int) -> None:
-        """The ledger was told of the releases on `count` verdicts: "ok", or the code of the refusal."""
+        """Count release attestations for `count` verdicts by outcome, "ok" or an error code."""
         self._attestations.labels(outcome).inc(count)
 
     def loop_lag(self, seconds: float) -> None:
-        """The event loop came late by so much."""
+        """Record the event loop's delay."""
         self._lag.observe(seconds)
 
     def rpc_call(self, method: str, outcome: str, seconds: float) -> None:
-        """An answered call; `method` is a name of the table, or `-`."""
+        """Record an RPC call. `method` is a known method name or `-`."""
         self._child(self._rpc, method, outcome).observe(seconds)
 
     def rpc_connections(self, count: int) -> None:
-        """RPC connections open now."""
+        """Set the number of open RPC connections."""
         self._rpc_connections.set(count)
 
     def subscriptions(self, change: int) -> None:
-        """A subscription opened (+1) or ended (-1)."""
+        """Count a subscription that opened (+1) or ended (-1)."""
         self._subscriptions.inc(change)
 
     def slow_subscriber(self) -> None:
-        """A subscriber was dropped."""
+        """Count a subscriber that was dropped for being slow."""
         self._slow_subscribers.inc()
 
     def _child(self, parent: Any, *labels: str) -> Any:
-        """The series with these labels. The client checks every name on each look-up, which takes longer than to count;
-        labels have few values each (see the module), so what was looked up is kept."""
+        """Return the series with these labels from a cache.
+
+        The Prometheus client's own lookup is slower than counting.
+        """
         key = parent, *labels
         found = self._children.get(key)
         if found is None:
@@ -408,7 +401,7 @@ class Metrics:
         return found
 
     def value(self, name: str, **labels: str) -> float:
-        """One sample's value now, 0 where there is none yet: for status, tests and people."""
+        """Return a sample's current value, or 0 if it does not exist yet."""
         return self.registry.get_sample_value(name, labels) or 0.0
 
     def exposition(self) -> bytes:

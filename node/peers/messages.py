@@ -1,7 +1,7 @@
-"""What nodes say to each other besides votes: batches, blocks for those who lag, and how far they are.
+"""Peer messages other than votes: batches, blocks, chain tips, envelopes, private data and forwarded calls.
 
-Each kind has its number, its lane and its bound in one table; the mesh refuses anything else before it is decoded.
-Votes have a lane of their own, so that they never wait behind megabytes of batches.
+Each kind has a number and a size limit, and the mesh rejects anything else before decoding. Votes use a separate
+channel, so that they never wait behind large batches.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ BLOCKS_BYTES_MAX: Final = (
 )
 
 LENGTH_BYTES: Final = 16
-"""At most so much goes for a length in an encoding, and for what surrounds it."""
+"""An upper bound on the encoding overhead of one length-prefixed item."""
 
 
 class Kind(IntEnum):
@@ -72,13 +72,13 @@ class Kind(IntEnum):
 
 
 class Send(Protocol):
-    """`Mesh.send` on the bulk lane: whether the message was queued."""
+    """`Mesh.send` on the bulk channel. Returns whether the message was queued."""
 
     def __call__(self, peer: bytes, kind: int, body: bytes) -> bool: ...
 
 
 class EnvelopeRequest(codec.Wire, frozen=True):
-    """Send me a piece of the envelope that this record anchors; `piece` counts from 0, by PIECE_BYTES."""
+    """A request for one chunk of a record's envelope. `piece` counts chunks of PIECE_BYTES from 0."""
 
     digest: codec.Bytes32
     record: codec.Bytes16
@@ -86,7 +86,7 @@ class EnvelopeRequest(codec.Wire, frozen=True):
 
 
 class EnvelopePiece(codec.Wire, frozen=True):
-    """The answer: a piece with the envelope's whole length, or neither, where the sender has none to give."""
+    """An envelope chunk with the envelope's total size, or neither if the sender cannot serve it."""
 
     digest: codec.Bytes32
     piece: codec.Uint
@@ -95,8 +95,11 @@ class EnvelopePiece(codec.Wire, frozen=True):
 
 
 class LetterRequest(codec.Wire, frozen=True):
-    """What a client signed: for which thing (its state key), which letter, who asks with which key, and when by their
-    clock. `asker` is None where the key speaks for itself. `answer` is the letter's, from who needs it."""
+    """A client's signed request for private data.
+
+    `thing` is the state key of the object that references the data, and `time_ms` is the client's time. `asker` is
+    None if the key acts on its own behalf. `answer` is the passcode proof, if one is required.
+    """
 
     thing: Annotated[bytes, msgspec.Meta(max_length=STATE_KEY_BYTES_MAX)]
     digest: codec.Bytes32
@@ -108,8 +111,10 @@ class LetterRequest(codec.Wire, frozen=True):
 
 
 class LetterAsk(codec.Wire, frozen=True):
-    """A client's request, passed on: keep this `letter`, or give me one, sealed to `reply_to`. With `far`, ask your own
-    peers too if you lack it."""
+    """A forwarded request to store `letter`, or to return private data encrypted for `reply_to`.
+
+    With `far`, the recipient also asks its own peers.
+    """
 
     nonce: codec.Bytes16
     request: LetterRequest
@@ -119,15 +124,18 @@ class LetterAsk(codec.Wire, frozen=True):
 
 
 class LetterAnswer(codec.Wire, frozen=True):
-    """The letter, sealed; nothing, where it was kept; one byte, how many tries are left, where the request's answer
-    was wrong; None, where the sender cannot."""
+    """The response to a private data request.
+
+    `sealed` is the encrypted data, empty after a store, one byte with the remaining tries after a wrong passcode,
+    or None on failure.
+    """
 
     nonce: codec.Bytes16
     sealed: Annotated[bytes, msgspec.Meta(max_length=LETTER_BYTES_MAX + BOX_OVERHEAD_BYTES)] | None
 
 
 class CallAsk(codec.Wire, frozen=True):
-    """A client's call to an institution's node, sealed to it. With `far`, pass it on if you are not that node."""
+    """A client's call, encrypted for an institution's node. With `far`, another node may forward it."""
 
     nonce: codec.Bytes16
     institution: codec.Bytes16
@@ -136,7 +144,7 @@ class CallAsk(codec.Wire, frozen=True):
 
 
 class CallAnswer(codec.Wire, frozen=True):
-    """The institution's answer, sealed to the client; None, where the sender has none."""
+    """The institution's response, encrypted for the client, or None if there is none."""
 
     nonce: codec.Bytes16
     sealed: Annotated[bytes, msgspec.Meta(max_length=ANSWER_BYTES_MAX)] | None
@@ -150,13 +158,13 @@ class Tip(codec.Wire, frozen=True):
 
 
 class BatchRequest(codec.Wire, frozen=True):
-    """Send me these batches, each in a BATCH message."""
+    """A request for batches, each to be sent in a BATCH message."""
 
     digests: Annotated[list[codec.Bytes32], msgspec.Meta(min_length=1, max_length=BLOCK_BATCHES_MAX)]
 
 
 class BlocksRequest(codec.Wire, frozen=True):
-    """Send me decided blocks from height `first` on, at most `count`."""
+    """A request for at most `count` decided blocks, starting at height `first`."""
 
     first: codec.Uint
     count: Annotated[int, msgspec.Meta(ge=1, le=BLOCKS_PER_RESPONSE_MAX)]
@@ -174,13 +182,13 @@ class DecidedBlock(codec.Wire, frozen=True):
 
 
 def decided_bytes(decided: DecidedBlock) -> int:
-    """How much room a block takes in a response, rather more than less."""
+    """Return an upper bound on a block's size in a response."""
     batches = sum(len(raw) + LENGTH_BYTES for raw in decided.batches)
     return len(codec.encode(decided.block)) + len(codec.encode(decided.certificate)) + batches + LENGTH_BYTES
 
 
 class Blocks(codec.Wire, frozen=True):
-    """The answer to a BlocksRequest, or one block that a peer shows to be missing. Consecutive heights."""
+    """Consecutive decided blocks, sent in response to a BlocksRequest or to a lagging peer."""
 
     blocks: Annotated[list[DecidedBlock], msgspec.Meta(max_length=BLOCKS_PER_RESPONSE_MAX)]
 
@@ -211,4 +219,4 @@ LIMITS: Final[dict[int, int]] = {
     Kind.LEAVES_REQUEST: snapshot_messages.REQUEST_BYTES_MAX,
     Kind.LEAVES: snapshot_messages.LEAVES_ANSWER_BYTES_MAX,
 }
-"""Bytes at most of each kind; a kind without an entry is refused."""
+"""The size limit of each message kind. Unlisted kinds are rejected."""

@@ -1,7 +1,6 @@
-"""The mesh as most of a node needs it: who is connected, what is sent to one of them, and who is at fault.
+"""The mesh interface that most node components use: list peers, send messages and report faults.
 
-What is sent here goes by the bulk lane. Votes have their own, and whoever votes is given the mesh for it
-(`node.consensus.ports.Outlet`).
+It sends on the bulk channel. Consensus uses `node.consensus.ports.Outlet` to reach the vote channel.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from consilium.p2p.frame import Lane
 
 
 class Peers(Protocol):
-    """See the module."""
+    """Sends bulk messages to connected peers and reports their faults."""
 
     def connected(self) -> frozenset[bytes]:
         """Keys of the members that are connected now."""
@@ -24,12 +23,12 @@ class Peers(Protocol):
         ...
 
     def fault(self, peer: bytes, fault: PeerFault) -> None:
-        """The peer sent what no honest peer sends."""
+        """Report that the peer violated the protocol."""
         ...
 
 
 class AnyMesh(Protocol):
-    """`p2p.mesh.Mesh`, or what stands in for it."""
+    """`p2p.mesh.Mesh` or a test double."""
 
     def connected(self) -> frozenset[bytes]: ...
 
@@ -45,13 +44,10 @@ class BulkLane:
         self._mesh = mesh
 
     def connected(self) -> frozenset[bytes]:
-        """As `Peers`."""
         return self._mesh.connected()
 
     def send(self, peer: bytes, kind: int, body: bytes) -> bool:
-        """As `Peers`."""
         return self._mesh.send(peer, kind, body, Lane.BULK)
 
     def fault(self, peer: bytes, fault: PeerFault) -> None:
-        """As `Peers`."""
         self._mesh.fault(peer, fault)

@@ -1,7 +1,8 @@
-"""Questions that nodes put to each other for a client, and the answers: each within its time, and so many at a time.
+"""Request and response exchanges between nodes on behalf of clients, with timeouts and concurrency limits.
 
-A question carries a nonce, and only who was asked can answer it. A node puts no more to a peer than it takes from one
-itself: the others wait here for room. What finds none there all the same is dropped, and whoever asked turns to others.
+Each request carries a nonce, and only its recipient can respond. A node sends a peer no more concurrent requests
+than it would accept, and queues the rest. If the peer still has no capacity, it drops the request and the sender
+tries other peers.
 """
 
 from __future__ import annotations
@@ -22,15 +23,17 @@ from consilium.node.peers.port import Peers
 
 NONCE_BYTES: Final = 16
 UNSENT: Final = bytes(NONCE_BYTES)
-"""The nonce of a question that is still to be sent."""
+"""The placeholder nonce of a request that has not been sent."""
 
 _Ask = TypeVar("_Ask", bound=LetterAsk | CallAsk)
 
 
 class PeerQuestions(Generic[_Ask]):
-    """Questions of one type. `answered` gives what this node says to those of others; None, or a refusal, is a no.
+    """Sends and serves peer requests of one type.
 
-    `at_once` are answered at a time, and no peer has more than `of_peer` here."""
+    `answered` handles incoming ones, and declines by returning None or raising Refused. `at_once` limits
+    concurrency in total, and `of_peer` per peer.
+    """
 
     def __init__(
         self,
@@ -52,12 +55,12 @@ class PeerQuestions(Generic[_Ask]):
         self._open: dict[bytes, tuple[bytes, asyncio.Future[bytes | None]]] = {}
         self._asked: asyncio.Queue[tuple[bytes, _Ask]] = asyncio.Queue(at_once)
         self._asking: Counter[bytes] = Counter()
-        """By peer, how many of its questions are here."""
+        """The number of pending incoming requests per peer."""
         self._room: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
-        """By peer, for questions to it."""
+        """The semaphore that limits outgoing requests to each peer."""
 
     async def put(self, peer: bytes, question: _Ask, within_s: float) -> bytes | None:
-        """Ask a peer. None where it says no, or nothing in time."""
+        """Send a request to a peer. Return None if it declines or times out."""
         room = self._room.get(peer)
         if room is None:
             room = self._room[peer] = asyncio.Semaphore(self._of_peer)
@@ -80,7 +83,7 @@ class PeerQuestions(Generic[_Ask]):
                 group.create_task(self._say())
 
     def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A question or an answer of a peer. Raises Refused where it is malformed."""
+        """Handle a peer's request or response. Raises Refused if it is malformed."""
         if kind == self._kinds[0]:
             ask = codec.decode(body, self._ask, LIMITS[kind])
             if self._asking[peer] < self._of_peer and not self._asked.full():

@@ -1,7 +1,7 @@
-"""What nodes say to each other about snapshots: requests, and answers that name what they answer.
+"""Peer messages for snapshot synchronisation.
 
-An answer echoes its request, so one that comes late, twice, or unasked is known for what it is. Where the sender has
-nothing to give, the answer says so by an empty field: silence would cost the asker a timeout.
+A response echoes its request, so late, duplicate and unsolicited ones are recognisable. A sender that has no data
+responds with an empty field, to save the requester a timeout.
 """
 
 from __future__ import annotations
@@ -24,38 +24,38 @@ from consilium.ledger.snapshot import (
 from consilium.ledger.trie_proof import DEPTH_MAX
 
 ENVELOPE_BYTES: Final = 256
-"""What surrounds the contents of an answer."""
+"""The encoding overhead of a response."""
 LEAVES_HEIGHTS_MAX: Final = 512
 LEAVES_ANSWER_BYTES: Final = 1024 * 1024
 """An answer of several heights stays below this."""
 LEAVES_BYTES_MAX: Final = 6 * 1024 * 1024
-"""Of one height's receipts. A height with more of them is not served; nothing that contracts answer comes near it."""
+"""The limit for one height's receipts. A larger height is not served, but no contract's results come close."""
 
 Prefix = Annotated[bytes, msgspec.Meta(max_length=DEPTH_MAX)]
 
 
 class SnapshotRequest(codec.Wire, frozen=True):
-    """Which snapshot have you: the newest one, or the one of `height`?"""
+    """A request for the manifest of the snapshot at `height`, or of the newest one."""
 
     height: codec.Uint | None
 
 
 class SnapshotOffer(codec.Wire, frozen=True):
-    """The answer: an encoded `ledger.snapshot.Manifest`, or None."""
+    """A response with an encoded `ledger.snapshot.Manifest`, or None."""
 
     asked: codec.Uint | None
     manifest: Annotated[bytes, msgspec.Meta(max_length=MANIFEST_BYTES_MAX)] | None
 
 
 class PartRequest(codec.Wire, frozen=True):
-    """Send me what stands at this prefix (nibbles, a byte each) in the snapshot of `height`."""
+    """A request for the subtree at a prefix (one nibble per byte) in the snapshot of `height`."""
 
     height: codec.Uint
     prefix: Prefix
 
 
 class PartAnswer(codec.Wire, frozen=True):
-    """The answer; `part` is None where the sender has no such snapshot, or nothing there."""
+    """A response with a subtree. `part` is None if the sender lacks the snapshot or the prefix is empty."""
 
     height: codec.Uint
     prefix: Prefix
@@ -63,28 +63,28 @@ class PartAnswer(codec.Wire, frozen=True):
 
 
 class RunRequest(codec.Wire, frozen=True):
-    """Send me blocks without their batches, the last of which is at height `last`."""
+    """A request for a run of blocks, without their batches, that ends at height `last`."""
 
     last: codec.Uint
     count: Annotated[int, msgspec.Meta(ge=1, le=BLOCKS_MAX)]
 
 
 class RunAnswer(codec.Wire, frozen=True):
-    """The answer: ascending, up to `last`; empty where the sender has none."""
+    """A response with ascending blocks up to `last`, or none if the sender lacks them."""
 
     last: codec.Uint
     blocks: Annotated[list[Block], msgspec.Meta(max_length=BLOCKS_MAX)]
 
 
 class LeavesRequest(codec.Wire, frozen=True):
-    """Send me all receipt leaves of heights from `last` downwards, at most `count` of them."""
+    """A request for the receipt leaves of at most `count` heights, from `last` downwards."""
 
     last: codec.Uint
     count: Annotated[int, msgspec.Meta(ge=1, le=LEAVES_HEIGHTS_MAX)]
 
 
 class LeavesAnswer(codec.Wire, frozen=True):
-    """The answer: a list for each height, of `last` first; empty where they are not kept."""
+    """A response with one list of leaves per height, starting with `last`. It is empty if they are not stored."""
 
     last: codec.Uint
     heights: Annotated[

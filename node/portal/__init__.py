@@ -1,1 +1,1 @@
-"""The portal: pages on which patients see and decide, served by the node whose RPC they use."""
+"""Serves the web portal, in which patients view their records and manage consent."""

@@ -1,12 +1,11 @@
-"""The portal's pages over HTTP: files that `scripts/portal` or the wheel's build has made, and the network's genesis.
+"""Serve the portal's built files and the network's genesis over HTTP.
 
-They come from the node's own process, and so from the RPC's own address: a page needs no other origin, its certificate
-is the RPC's, and there is no further process to watch. A file is read when somebody asks for it, so that a new build
-shows at once. Nothing here is secret, and nothing is written.
+The node serves them from the RPC address, so they need no other origin, certificate or process. Files are read on
+each request, so a new build appears immediately. Nothing here is secret or written.
 
-The policy lets a page load scripts and styles from here alone, and compile libsodium. Data comes from here too, and for
-who works at the institution from its FHIR endpoint. A page may ask for the camera and the microphone, for
-visits by video. Source: W3C Content Security Policy Level 3.
+The content security policy allows scripts and styles from this origin only, and WebAssembly for libsodium. Data may
+also come from the institution's FHIR endpoint. Pages may request the camera and microphone for video visits.
+Source: W3C Content Security Policy Level 3.
 """
 
 from __future__ import annotations
@@ -32,19 +31,19 @@ from consilium.node.rpc.streams import Route
 BUILT: Final = Path(__file__).parent / "built"
 INDEX: Final = "index.html"
 FILE: Final = "portal.html"
-"""All of it as one file, which a patient keeps: docs/concepts/trust.md says what for."""
+"""The single-file build of the portal, which a patient can save. docs/concepts/trust.md explains why."""
 GENESIS_PATH: Final = "/genesis.json"
 FILE_PATH: Final = r"/{file:(?:[a-z]+/)?[A-Za-z0-9_-]{1,64}\.(?:js|css|svg|html)}"
-"""Names without a dot but the last: none leads out of the folder."""
+"""The route for static files. Only the extension may contain a dot, which prevents path traversal."""
 HASHED: Final = "parts/"
-"""What lies there is named by its contents."""
+"""The folder of files with content-hashed names."""
 TYPES: Final = {
     ".css": "text/css",
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript",
     ".svg": "image/svg+xml",
 }
-"""Whatever this machine's own table says: browsers run no script of another type."""
+"""Fixed media types, because the system's table may be wrong and browsers reject scripts of other types."""
 ABOUT_PATH: Final = "/portal.json"
 POLICY: Final = (
     "default-src 'none'",
@@ -65,14 +64,16 @@ HEADERS: Final = {
     "Permissions-Policy": "camera=(self), display-capture=(), geolocation=(), microphone=(self), payment=(), usb=()",
 }
 MISSING: Final = (
-    "The portal is not built here. In a checkout `scripts/portal` builds it; a wheel has it unless it was built with "
-    "CONSILIUM_PORTAL=0.\n"
+    "The portal is not built on this node. In a checkout, run `scripts/portal`. A wheel includes it unless "
+    "it was built with CONSILIUM_PORTAL=0.\n"
 )
 
 
 class Pages:
-    """The routes of the pages. `folder` is where they were built; `endpoint` says where the institution's FHIR endpoint
-    is, empty where none runs, and may wait for the disk."""
+    """The portal's HTTP routes.
+
+    `folder` holds the build. `endpoint` returns the FHIR endpoint's URL, or an empty string, and may block.
+    """
 
     def __init__(
         self, genesis: Genesis, folder: Path = BUILT, endpoint: Callable[[], str] = lambda: ""
@@ -83,7 +84,7 @@ class Pages:
 
     @property
     def routes(self) -> tuple[Route, ...]:
-        """What the RPC's server serves."""
+        """The routes to add to the RPC server."""
         return (
             Route("GET", "/", self._file, is_public=True),
             Route("GET", GENESIS_PATH, self._network, is_public=True),
@@ -120,7 +121,7 @@ class Pages:
 
 
 class _File(web.FileResponse):
-    """A file that is sent once: the server writes each answer out itself, and aiohttp comes to it again."""
+    """A file response that is sent only once, because both the RPC server and aiohttp call `prepare`."""
 
     async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter | None:
         return None if self.prepared else await super().prepare(request)
@@ -139,8 +140,10 @@ def single_file(folder: Path = BUILT) -> bytes:
 
 
 def require_same(saved: Path, folder: Path = BUILT) -> str:
-    """The SHA-256 of a saved page that is the one of this version. Raises Refused `portal.other_page`,
-    `portal.missing`, `cli.unreadable`."""
+    """Check that a saved page matches this version, and return its SHA-256.
+
+    Raises Refused `portal.other_page`, `portal.missing`, `cli.unreadable`.
+    """
     page = single_file(folder)
     try:
         with saved.open("rb") as file:

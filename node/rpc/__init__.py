@@ -1,1 +1,1 @@
-"""How programs talk to a node: JSON-RPC over HTTP and WebSocket."""
+"""The node's JSON-RPC interface over HTTP and WebSocket."""

@@ -1,9 +1,9 @@
-"""Answers a committed consultation with the lines of a patient's accounting, out of this node's events.
+"""Serve a patient's accounting of disclosures from this node's events, after a committed consultation.
 
-As a custodian, it decides nothing: the ledger has decided who may see the accounting, and that somebody asked is a
-line of it. The answer goes to the key that asked, while the consultation's basis still holds. A representative gets
-the lines of the general class; of the others the digest, so that the chain of lines can be checked all the same: whom
-a sensitive record was shown to may say what it is about.
+The ledger decides who may see the accounting, and records the consultation in it. This module responds only to the
+requesting key, while the consultation's basis holds. A representative sees only the general category, because the
+recipient of a sensitive record may reveal its subject. Other entries are returned as digests, so that the hash
+chain can still be verified.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ from consilium.node.rpc.api import AccountingPage
 from consilium.storage.chain import ChainStore, Place
 
 EVENTS_PER_PAGE: Final = 1_000
-"""Events of the patient that are looked at for one page: it may be empty and not the last."""
+"""The number of events examined per page. A page can therefore be empty without being the last."""
 
 
 @dataclass(frozen=True, slots=True)
 class Accountant:
-    """See the module. Methods block for the disk: call them from a thread."""
+    """Builds pages of a patient's accounting of disclosures. Methods block on disk I/O, so use a thread."""
 
     chain_id: bytes
     store: ChainStore
@@ -45,11 +45,11 @@ class Accountant:
     def page(
         self, transaction: bytes, operation: int, signature: bytes, after: Cursor, limit: int
     ) -> AccountingPage:
-        """Lines after a cursor, oldest first: those of `limit` events at most. `signature` is over
-        `accounting_digest`, by the key that asked.
+        """Return the entries from at most `limit` events after a cursor, oldest first.
 
-        Raises Refused `accounting.unknown`, `accounting.bad_signature`, `accounting.denied`, `access.window_closed`,
-        `identity.*`, `chain.before_snapshot`.
+        `signature` is the requester's signature over `accounting_digest`. Raises Refused `accounting.unknown`,
+        `accounting.bad_signature`, `accounting.denied`, `access.window_closed`, `identity.*`,
+        `chain.before_snapshot`.
         """
         tip = self.store.tip
         certified = self.store.certified_state
@@ -70,7 +70,7 @@ class Accountant:
             for place, event in found
             if event.kind in accounting.KINDS
             for line in accounting.lines_of(event)
-            # who is told of another's accounting (a custodian, a reader) is a subject of its events too
+            # Custodians and readers are also subjects of other patients' events.
             if line.patient == asked.patient
         ]
         last = Cursor(found[-1][0].height, found[-1][0].index) if found else after
@@ -78,7 +78,7 @@ class Accountant:
 
 
 def _shown(line: Line, asked: Consultation, state: StateReader) -> tuple[bytes, bytes | None]:
-    """A line's digest, and its bytes where the basis of the consultation lets them be seen."""
+    """Return an entry's digest, and its bytes if the consultation's basis allows them to be seen."""
     digest = accounting.line_digest(line)
     if asked.basis == accounting.REPRESENTATIVE:
         places = [records.COMPARTMENTS.get(state, one) for one in accounting.compartments_of(line)]

@@ -1,9 +1,8 @@
-"""What a running node answers: the port between the RPC (and any other face) and the node itself.
+"""The interface between the RPC layer and the node.
 
-`node/rpc/server.py` turns JSON into these calls and their answers into JSON; `node/rpc/service.py` implements them.
-Every method raises Refused with a catalogue code where it cannot answer. Values are bytes and Wire structs here,
-mostly those that the client gives to applications; their JSON form (hexadecimal ids, base64 blobs) is the RPC's
-business alone.
+`node/rpc/server.py` translates JSON to and from these calls, and `node/rpc/service.py` implements them. Methods
+raise Refused with a catalogue code on failure. Values are bytes and Wire structs; only the RPC layer handles their
+JSON form (hexadecimal ids and base64 blobs).
 """
 
 from __future__ import annotations
@@ -34,8 +33,10 @@ from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 
 class Settled(NamedTuple):
-    """What became of one transaction that was handed in to be waited for. `committed` is None where it was refused at
-    the door, or is still undecided when the time is up."""
+    """The outcome of a submitted and awaited transaction.
+
+    `committed` is None if it was rejected at admission or timed out.
+    """
 
     submission: Submission
     committed: Committed | None
@@ -43,7 +44,7 @@ class Settled(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AccountingPage:
-    """Some lines, the cursor to go on from, and whether these are the last."""
+    """A page of the accounting of disclosures, with the next cursor and whether it is the last."""
 
     rows: tuple[AccountingRow, ...]
     next: Cursor
@@ -52,7 +53,7 @@ class AccountingPage:
 
 @dataclass(frozen=True, slots=True)
 class ReleasedPiece:
-    """The partial for one record, sealed to the request's key, and some bytes of its envelope, which has `size`."""
+    """One record's encrypted partial decryption and a chunk of its envelope, whose total length is `size`."""
 
     sealed_partials: bytes
     size: int
@@ -60,7 +61,7 @@ class ReleasedPiece:
 
 
 class NodeApi(Protocol):
-    """The node, as its faces see it."""
+    """The operations that a running node offers to the RPC layer."""
 
     @property
     def genesis(self) -> Genesis:
@@ -69,68 +70,74 @@ class NodeApi(Protocol):
 
     @property
     def desk(self) -> EmergencyDesk:
-        """What answers about emergencies."""
+        """The emergency access service."""
         ...
 
     @property
     def patients(self) -> FindingDesk:
-        """What answers about finding patients."""
+        """The patient discovery service."""
         ...
 
     @property
     def letters(self) -> LetterDesk:
-        """What takes and gives sealed letters."""
+        """The private data service."""
         ...
 
     @property
     def calls(self) -> CallDesk:
-        """What passes sealed calls on to other institutions."""
+        """The service that forwards encrypted calls to other institutions."""
         ...
 
     @property
     def carrying(self) -> CarryingDesk:
-        """What hands in acts of people at home."""
+        """The service that relays home users' operations."""
         ...
 
     @property
     def rooms(self) -> RoomDesk:
-        """Where the two sides of a thing find each other."""
+        """The signaling service."""
         ...
 
     async def open_own(self, asked: OwnRequest) -> bytes:
-        """Log a practitioner's reading of the institution's own records, then give their data keys, sealed.
+        """Log a practitioner's local read of the institution's records, then return their encrypted data keys.
 
-        Raises Refused as `OwnRecordsDesk.open`, and `readings.not_yours`."""
+        Raises Refused `readings.not_yours`, and the errors of `OwnRecordsDesk.open`.
+        """
         ...
 
     async def own_readings(
         self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
     ) -> tuple[bytes, list[ProvedReading]]:
-        """The institution, and lines of its log of readings about a patient, who signed for them.
+        """Return the institution's id and its local read log entries about the patient who signed the request.
 
-        Raises Refused `readings.*`, `identity.*`."""
+        Raises Refused `readings.*`, `identity.*`.
+        """
         ...
 
     async def staff_names(self, asked: Question) -> SignedNames:
-        """What the institution calls those who work for it, as far as that concerns whoever asks.
+        """Return the names of the institution's staff that the requester is entitled to see.
 
-        Raises Refused `staff.*`, `identity.*`."""
+        Raises Refused `staff.*`, `identity.*`.
+        """
         ...
 
     def status(self) -> dict[str, Any]:
-        """A snapshot for people and monitors, of JSON values only: `node_id`, `name`, `role`, `institution`, `network`,
-        `chain_id`, `version`, `height`, `tip_hash`, `tip_time_ms`, `certified_height`, `view`, `phase`, `primary`,
-        `validators`, `peers`, `mempool`, `vault`, `storage`, `custodian`, `emergencies`, `own_readings`, `evidence`,
-        `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `clock_ahead_ms` (of a test network), `portal`
-        (where browsers find it), `uptime_s`, `healthy`, `reason`. A section that cannot be had is an `error` alone."""
+        """Return the node's status as JSON values.
+
+        The keys are `node_id`, `name`, `role`, `institution`, `network`, `chain_id`, `version`, `height`,
+        `tip_hash`, `tip_time_ms`, `certified_height`, `view`, `phase`, `primary`, `validators`, `peers`, `mempool`,
+        `vault`, `storage`, `custodian`, `emergencies`, `own_readings`, `evidence`, `voting`, `rules`, `rpc`, `log`,
+        `failing`, `clock`, `clock_ahead_ms` (for a test network), `portal` (its URL), `uptime_s`, `healthy` and
+        `reason`. A section that fails contains only `error`.
+        """
         ...
 
     def healthy(self) -> tuple[bool, str]:
-        """Whether the node serves and follows the chain; a reason where not, else a warning where there is one."""
+        """Return whether the node is serving and following the chain, with the reason if not, or any warning."""
         ...
 
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
-        """Admit raw transactions to the mempool. One refusal does not affect the others."""
+        """Admit raw transactions to the mempool. One rejection does not affect the others."""
         ...
 
     async def wait(self, transaction: bytes, timeout_s: float, certified: bool) -> Committed:
@@ -140,23 +147,28 @@ class NodeApi(Protocol):
         ...
 
     async def newest(self, nonce: bytes) -> list[bytes]:
-        """Validators' answers to this question (16 random bytes), each an encoded `consensus.freshness.Newest`. They
-        are a quorum's where one is in reach."""
+        """Return validators' encoded `consensus.freshness.Newest` responses for a random 16-byte nonce, from a quorum
+        if one is reachable.
+        """
         ...
 
     async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[Settled]:
-        """Admit raw transactions; wait until each that was admitted is decided or expires, or the time is up.
+        """Admit raw transactions, and wait until each is committed or expired, or the timeout passes.
 
-        One that was admitted before is waited for like the others."""
+        A transaction that was already admitted is awaited like the others.
+        """
         ...
 
     async def transaction(self, transaction: bytes) -> Committed:
-        """A committed transaction. Raises Refused `transaction.unknown`, or `chain.before_snapshot` where the chain
-        here began with a snapshot, so that nobody can say."""
+        """Return a committed transaction.
+
+        Raises Refused `transaction.unknown`, or `chain.before_snapshot` if the node started from a snapshot and
+        cannot tell.
+        """
         ...
 
     async def block(self, height: int) -> StoredBlock:
-        """Raises Refused `block.unknown`."""
+        """Return a stored block. Raises Refused `block.unknown`."""
         ...
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
@@ -164,14 +176,18 @@ class NodeApi(Protocol):
         ...
 
     async def state_receipt(self, key: bytes, height: int | None, since: int | None = None) -> bytes:
-        """A receipt (encoded) that a key held its value, or none, as of `height` (default: the newest certified).
+        """Return an encoded receipt for a key's value or absence at `height` (by default the newest certified).
 
-        `since`, here and below: the height of a header that the verifier trusts, on which the receipt then rests in
-        place of genesis."""
+        In all receipt methods, `since` is the height of a trusted header from which the receipt starts instead of
+        genesis.
+        """
         ...
 
     async def verdict_receipt(self, transaction: bytes, since: int | None = None) -> bytes:
-        """A receipt of what became of a transaction. Raises Refused `transaction.unknown`, `receipt.not_certified`."""
+        """Return a receipt for a transaction's outcome.
+
+        Raises Refused `transaction.unknown`, `receipt.not_certified`.
+        """
         ...
 
     async def transaction_receipt(self, transaction: bytes, since: int | None = None) -> bytes:
@@ -179,9 +195,10 @@ class NodeApi(Protocol):
         ...
 
     async def extend_receipt(self, receipt: bytes, to_height: int | None, since: int | None = None) -> bytes:
-        """The same fact, hung from the header at `to_height` (default: from the trusted one, else from the tip).
+        """Extend a receipt to the header at `to_height`, by default the trusted header or else the tip.
 
-        Raises Refused `receipt.*`, `chain.*`, `codec.*`."""
+        Raises Refused `receipt.*`, `chain.*`, `codec.*`.
+        """
         ...
 
     async def events(
@@ -206,11 +223,11 @@ class NodeApi(Protocol):
         ...
 
     async def deposit_share(self, parcel: bytes) -> None:
-        """Take over a custodian's share of a compartment's secret, sealed to this institution's encryption key."""
+        """Store a share of a compartment's key, encrypted for this institution."""
         ...
 
     async def deposit_conditions(self, consent: bytes, sealed: bytes) -> None:
-        """Store the sealed conditions that a committed consent names, if they are sealed to this institution."""
+        """Store a committed consent's conditions, if they are encrypted for this institution."""
         ...
 
     async def release(
@@ -221,20 +238,25 @@ class NodeApi(Protocol):
         start: int = 0,
         envelope_bytes_max: int = ENVELOPE_BYTES_MAX,
     ) -> Released:
-        """Obey a committed *allow*, from a place on. `signature` is the reader's, over the decision, with the key that
-        signed the request. What is longer than `envelope_bytes_max` is named, to be fetched in pieces. Raises Refused
-        with the reason where nothing of it can be released (any more)."""
+        """Release the records that a committed decision allows, from position `start`.
+
+        `signature` covers the decision and is made with the key that requested access. Envelopes larger than
+        `envelope_bytes_max` are only listed, for streaming. Raises Refused if nothing can be released.
+        """
         ...
 
     async def release_piece(
         self, transaction: bytes, operation: int, signature: bytes, record: bytes, start: int, bytes_max: int
     ) -> ReleasedPiece:
-        """As `release`, of one record however long it is: bytes of its envelope from `start` on."""
+        """Release one record of any size like `release`, returning its envelope's bytes from offset `start`."""
         ...
 
     async def accounting(
         self, transaction: bytes, operation: int, signature: bytes, after: Cursor, limit: int
     ) -> AccountingPage:
-        """Answer a committed consultation of a patient's accounting. `signature` is over the consultation, with the key
-        that signed it. Raises Refused `accounting.*`, `access.window_closed`, `identity.*`."""
+        """Return a page of a patient's accounting of disclosures for a committed consultation.
+
+        `signature` covers the consultation and is made with the key that submitted it. Raises Refused
+        `accounting.*`, `access.window_closed`, `identity.*`.
+        """
         ...

@@ -1,8 +1,8 @@
-"""Which connections may stay, when there are more than may be open at a time.
+"""Limit the number of open RPC connections by evicting idle ones.
 
-Who is idle goes first, the longest idle before the others, and the institution's own last: programs of this machine,
-and holders of the node's token. Nobody who is being answered, or follows events, is sent away for a newcomer; so some
-places are kept beside the limit, for single calls, which end soon, and for the institution's own.
+The longest-idle connection goes first, and the institution's own (local programs and token holders) go last. A
+connection with a running call or a subscription is never evicted, so extra slots are reserved for short HTTP calls
+and for the institution's own clients.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from typing import Final, Protocol
 from consilium.runtime.clock import monotonic_s
 
 CALLS_KEPT: Final = 64
-"""Places beyond the limit for connections that are no WebSockets."""
+"""Extra slots beyond the limit for plain HTTP connections."""
 OWN_KEPT: Final = 32
-"""Places beyond all others for the institution's own."""
+"""Further extra slots for the institution's own clients."""
 
 
 class Connection(Hashable, Protocol):
-    """What is known of a connection: aiohttp's protocol, whose transport is None once the client is gone."""
+    """The part of aiohttp's protocol that is used here. `transport` is None once the client has disconnected."""
 
     @property
     def transport(self) -> object | None: ...
@@ -28,16 +28,16 @@ class Connection(Hashable, Protocol):
 
 @dataclass(eq=False)
 class Client:
-    """A connection that has asked something."""
+    """A connection that has made a request."""
 
     is_own: bool
     close: Callable[[], None]
-    """End the connection: it is idle, and somebody else needs the place."""
+    """Closes the idle connection to free its slot."""
     running: int = 0
     """Requests that are being answered."""
     idle_since_s: float = field(default_factory=monotonic_s)
     quiet_since_s: Callable[[], float | None] | None = None
-    """Of a WebSocket: since when nothing was asked and no events are followed; None while something is."""
+    """For a WebSocket, returns since when it has had no calls or subscriptions, or None while it has."""
 
     def idle_s(self) -> float | None:
         """Since when it is idle; None while it is not."""
@@ -55,7 +55,7 @@ class Client:
 
 
 class Clients:
-    """All of them. `clients_max` is how many there may be, beside those for whom places are kept."""
+    """The open RPC connections. `clients_max` is the limit, excluding reserved slots."""
 
     def __init__(self, clients_max: int) -> None:
         self.clients_max = clients_max
@@ -64,7 +64,7 @@ class Clients:
     def enter(
         self, connection: Connection, close: Callable[[], None], *, is_own: bool, is_socket: bool
     ) -> Client | None:
-        """The client behind a connection, which gets a place if it has none; None where there is none for it."""
+        """Return a connection's client, allocating a slot if necessary, or None if no slot is available."""
         known = self._clients.pop(connection, None)
         others = self._others()
         if others >= self.clients_max and self._send_away():
@@ -80,7 +80,7 @@ class Clients:
     def follow(
         self, connection: Connection, quiet_since_s: Callable[[], float | None], close: Callable[[], None]
     ) -> None:
-        """A connection has become a WebSocket, which knows best when it is idle."""
+        """Record that a connection became a WebSocket, which tracks its own idle time."""
         client = self._clients.get(connection)
         if client is not None:
             client.quiet_since_s, client.close = quiet_since_s, close

@@ -1,7 +1,7 @@
-"""Who waits for which transaction, or for any block: told by commits, in the moment in which the block is durable.
+"""Notify callers that are waiting for a transaction or for the next block, as soon as a block is durable.
 
-A taker is told once: where the transaction is and what became of it, or the code that says why it can no longer get a
-place. Bounded; what nobody waits for costs a commit nothing. Lives on one event loop.
+Each callback is called once, with the transaction's outcome or the code that explains why it can no longer be
+included. The registry is bounded, and unawaited transactions cost nothing. Use it from one event loop.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from consilium.node.rpc.dispatch import (
 from consilium.runtime.retry import RetryLater
 
 WAITING_MAX: Final = 40_000
-"""Transactions that clients wait for at a time."""
+"""The limit of transactions awaited at once."""
 SAID_MAX: Final = 1_024
-"""Refusals whose words are known still: a client asks for them at once, or never."""
+"""The number of recent rejection messages that are kept. Clients read them immediately or never."""
 NEVER_MS: Final = 2**63
 
 Taker = Callable[[bytes, Committed | str], None]
@@ -40,23 +40,23 @@ class _Entry:
 
 
 class CommitWaiters:
-    """See the module."""
+    """The registry of callbacks waiting for transactions to commit."""
 
     def __init__(self) -> None:
         self._entries: dict[bytes, _Entry] = {}
         self._expires_ms = NEVER_MS
-        """No transaction that somebody waits for expires before this block time."""
+        """The earliest expiry of any awaited transaction, in block time."""
         self.next_block = asyncio.Event()
-        """Set with the next block, and at the end. Each block has its own: take it before looking at the chain."""
+        """Set at the next block or at shutdown. Each block has a new event, so get it before reading the chain."""
         self.closed: str | None = None
-        """The code for whoever still comes, once nothing will be decided here any more."""
+        """The error code for new callers after shutdown."""
         self._said: dict[bytes, str] = {}
 
     def __len__(self) -> int:
         return len(self._entries)
 
     def add(self, transaction: bytes, until: int | None, take: Taker) -> None:
-        """Have `take` told. Raises Refused `rpc.busy`, and the code of `close`."""
+        """Register `take` for a transaction's outcome. Raises Refused `rpc.busy`, or the code passed to `close`."""
         if self.closed is not None:
             raise Refused(self.closed)
         entry = self._entries.get(transaction)
@@ -68,7 +68,7 @@ class CommitWaiters:
         entry.takers.append(take)
 
     def drop(self, transaction: bytes, take: Taker) -> None:
-        """The taker waits no longer; nothing where it was told already."""
+        """Unregister a callback, if it has not been called yet."""
         entry = self._entries.get(transaction)
         if entry is not None and take in entry.takers:
             entry.takers.remove(take)
@@ -76,11 +76,11 @@ class CommitWaiters:
                 del self._entries[transaction]
 
     def said(self, transaction: bytes) -> str:
-        """What a contract said when it refused the transaction, if that was of late."""
+        """Return the contract's error message for a recently rejected transaction."""
         return self._said.get(transaction, "")
 
     def committed(self, commit: Commit) -> None:
-        """Tell whoever waits for something that the block decided, or that expired with its time."""
+        """Notify the waiters of transactions that this block decided or that expired by its time."""
         self._wake()
         self._said.update((refused, refusal.detail) for refused, refusal in commit.outcome.refusals)
         while len(self._said) > SAID_MAX:
@@ -106,7 +106,7 @@ class CommitWaiters:
             self._expires_ms = min((entry.until or NEVER_MS for entry in entries.values()), default=NEVER_MS)
 
     def close(self, code: str) -> None:
-        """Nothing will be decided here any more: tell everybody this code, and whoever still comes."""
+        """Fail all current and future waiters with this code."""
         self.closed = code
         self._wake()
         for identifier in list(self._entries):
@@ -124,7 +124,10 @@ class CommitWaiters:
 
 
 class Gathering:
-    """A taker for many transactions: `done` once none of them is `missing`; `found` are those that got a place."""
+    """Collects the outcomes of several transactions.
+
+    `done` is set once none is `missing`; `found` holds those committed.
+    """
 
     __slots__ = ("done", "found", "missing")
 
@@ -134,7 +137,7 @@ class Gathering:
         self.done = asyncio.Event()
 
     def take(self, transaction: bytes, became: Committed | str) -> None:
-        """One of them was decided, or never will be."""
+        """Record that a transaction was committed or never will be."""
         self.missing.pop(transaction, None)
         if isinstance(became, Committed):
             self.found[transaction] = became

@@ -1,8 +1,8 @@
-"""From a message to its answer: look the method up, check the caller and the parameters, run it within its time.
+"""Dispatch JSON-RPC messages: look up the method, check the caller and parameters, and run it with a timeout.
 
-The table of methods is data; this module knows none of them. What a handler refuses is answered with the catalogue's
-code. What it raises beside that is a bug: the client gets the specification's -32603 with a reference, the log gets the
-rest, and an `InvariantBroken` is also given to `on_broken`, because the node must halt.
+The method table is passed in. A handler's Refused becomes a response with its catalogue code. Any other exception
+is a bug: the client gets -32603 with a reference and the log gets the details. An `InvariantBroken` also goes to
+`on_broken`, because the node must halt.
 """
 
 from __future__ import annotations
@@ -73,8 +73,9 @@ class Subscriber(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who asks. `privileged` says that the right bearer token came with the request or the upgrade, `passed_on` that
-    the call came sealed, by way of another node."""
+    """The origin of a call. `privileged` means that it presented the bearer token, and `passed_on` that it arrived
+    encrypted through another node.
+    """
 
     privileged: bool
     subscriber: Subscriber | None = None
@@ -83,7 +84,7 @@ class Caller:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What a handler may use."""
+    """The context passed to a method handler."""
 
     api: NodeApi
     caller: Caller
@@ -92,7 +93,7 @@ class Context:
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """A row of the table: `params` is the Struct that the parameters must fit, or a union of tagged ones."""
+    """An RPC method definition. `params` is its parameter Struct, or a union of tagged Structs."""
 
     name: str
     summary: str
@@ -102,13 +103,14 @@ class Method:
     websocket: bool = False
     timeout_s: float = METHOD_TIMEOUT_S
     waits: bool = False
-    """It answers when something happens: calls that only wait leave room for the others."""
+    """Whether the method long-polls. Such calls cannot use the capacity reserved for other methods."""
 
 
 class Dispatcher:
-    """Answers messages for one node.
+    """Dispatches JSON-RPC messages for one node.
 
-    `in_flight_max` bounds the calls that run at a time, over all connections. Some more may run that do not wait.
+    `in_flight_max` limits concurrent calls across all connections. Methods that do not long-poll have a small extra
+    reserve.
     """
 
     def __init__(
@@ -130,7 +132,10 @@ class Dispatcher:
         self._in_flight = 0
 
     async def answer(self, raw: bytes, caller: Caller, *, refuse: Refused | None = None) -> bytes | None:
-        """The bytes to answer with, or None. With `refuse`, every request is answered so and none is run."""
+        """Return the encoded response to a message, or None.
+
+        With `refuse`, every request gets that error and none runs.
+        """
         if len(raw) > INLINE_BYTES_MAX:
             message = await asyncio.to_thread(parse, raw, self.batch_requests_max)
         else:
@@ -163,7 +168,7 @@ class Dispatcher:
         return encode_answer([answer for answer in answers if answer is not None], message.batch)
 
     async def _run(self, call: Call, caller: Caller) -> Response:
-        """Run one call. A notification's answer is dropped by who asked for it."""
+        """Run one call. The caller discards the response if it was a notification."""
         method = self._methods.get(call.method)
         if method is None:
             self._metrics.rpc_call("-", "unknown", 0.0)
@@ -197,7 +202,8 @@ class Dispatcher:
             if (disk := disk_errors.refusal_of(error)) is not None:
                 outcome = disk.code
                 _log.error(disk.code, method=method.name, reason=disk.detail)
-                return refusal_response(Refused(disk.code), call.id)  # where it is, is the operator's affair
+                # Only the operator should see the file path.
+                return refusal_response(Refused(disk.code), call.id)
             outcome = "rpc.internal"
             return self._internal(method.name, error, call)
         finally:
@@ -208,7 +214,7 @@ class Dispatcher:
             raise Refused("rpc.unauthorised", f"{method.name} needs the node's bearer token")
         if method.websocket and caller.subscriber is None:
             raise Refused(
-                "rpc.websocket_needed", f"{method.name} has nowhere to send its events over plain HTTP"
+                "rpc.websocket_needed", f"{method.name} streams events, which plain HTTP does not support"
             )
         kept = 0 if method.waits else self.in_flight_max // KEPT_SHARE
         if self._in_flight >= self.in_flight_max + kept:
@@ -220,12 +226,12 @@ class Dispatcher:
         if isinstance(error, InvariantBroken):
             self._on_broken(error)
         return fault_response(
-            INTERNAL_ERROR, f"the node's log has it under the reference {reference}", call.id
+            INTERNAL_ERROR, f"the node's log has the details under the reference {reference}", call.id
         )
 
 
 def usage(params: Any) -> str:
-    """The members that parameters may have, in a line, for messages and documentation."""
+    """Format a method's parameter names on one line, for messages and documentation."""
     if isinstance(params, UnionType):
         return " or ".join(usage(kind) for kind in get_args(params))
     config = params.__struct_config__
@@ -236,7 +242,7 @@ def usage(params: Any) -> str:
 
 
 def _params(kind: Any, given: dict[str, Any] | list[Any]) -> Any:
-    """By name, or by position in the order of the Struct's fields. Raises msgspec.ValidationError."""
+    """Convert named or positional parameters to their Struct. Raises msgspec.ValidationError."""
     if isinstance(given, list):
         if isinstance(kind, UnionType):
             raise msgspec.ValidationError("Expected parameters by name, in an object")

@@ -1,11 +1,11 @@
-"""Published documents, for everybody: `GET /documents/{digest}` over plain HTTP, and the RPC's `documents.list`.
+"""Serve published documents publicly, through `GET /documents/{digest}` and the RPC method `documents.list`.
 
-Somebody else wrote the bytes, and a browser shows them under this node's name. So they are for saving and not for
-showing, keep the type that they were published as, and would run nothing if they were shown after all.
+The content is untrusted but served from this node's origin. It is therefore sent as an attachment with its
+published media type, and sandboxed in case a browser displays it. The route is unauthenticated, so each download is
+limited to one chunk in memory, one of DOCUMENTS_AT_ONCE slots, and a timeout.
 
-Anybody may ask, so a download takes little: a piece in memory, one of DOCUMENTS_AT_ONCE places, and an end.
-
-Sources: RFC 6266 (Content-Disposition), RFC 9110 (ETag), www.w3.org/TR/CSP3 (sandbox), fetch.spec.whatwg.org (nosniff).
+Sources: RFC 6266 (Content-Disposition), RFC 9110 (ETag), www.w3.org/TR/CSP3 (sandbox), fetch.spec.whatwg.org
+(nosniff).
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from consilium.storage.chain import ChainStore
 
 DOCUMENT_PATH: Final = "/documents/{digest:[0-9a-f]{64}}"
 DOCUMENTS_AT_ONCE: Final = 64
-"""Downloads at a time. One more is refused at once, and may come back after RETRY_S."""
+"""The limit of concurrent downloads. Further requests are rejected and told to retry after RETRY_S."""
 RETRY_S: Final = 1
 DOWNLOAD_TIMEOUT_S: Final = 300.0
-"""Then a download is cut off, however steadily it is read."""
+"""The total time limit of a download, even if it is making progress."""
 CACHED_S: Final = 300
-"""So long caches may go on serving what was withdrawn."""
+"""How long caches may keep serving a withdrawn document."""
 
 ENDINGS: Final = {
     "application/fhir+json": ".json",
@@ -56,14 +56,14 @@ async def list_documents(context: Context, params: ListParams) -> Any:
 
 LIST: Final = Method(
     "documents.list",
-    "What an institution has published, each document in its newest version.",
+    "List the newest version of each document that an institution has published.",
     ListParams,
     list_documents,
 )
 
 
 class DocumentRoutes:
-    """Hands out what the newest certified state has."""
+    """The HTTP routes that serve documents from the newest certified state."""
 
     def __init__(self, store: ChainStore, on_broken: Callable[[InvariantBroken], None]) -> None:
         self._store = store
@@ -72,7 +72,7 @@ class DocumentRoutes:
 
     @property
     def routes(self) -> tuple[Route, ...]:
-        """What the RPC's server serves."""
+        """The routes to add to the RPC server."""
         return tuple(Route(method, DOCUMENT_PATH, self._get, is_public=True) for method in ("GET", "HEAD"))
 
     async def _get(self, request: web.Request) -> web.StreamResponse:
@@ -99,7 +99,7 @@ class DocumentRoutes:
         return await send(request, self._pieces(digest, about), self._on_broken, headers)
 
     def _pieces(self, digest: bytes, about: Document) -> Iterator[bytes]:
-        """Raises Refused where it is withdrawn meanwhile, or takes too long: a broken connection then tells."""
+        """Yield a document's chunks. Raises Refused if it is withdrawn or times out, which aborts the connection."""
         end = monotonic_s() + DOWNLOAD_TIMEOUT_S
         for place in places(about.publisher, digest, about.size):
             found = piece(self._store.certified_state, place)
@@ -111,7 +111,10 @@ class DocumentRoutes:
 
 
 def headers_of(digest: bytes, about: Document) -> dict[str, str]:
-    """What keeps a stranger's file a file. Names have letters, digits, dots and hyphens alone."""
+    """Return the headers that make a browser save an untrusted file.
+
+    Names contain only letters, digits, dots and hyphens.
+    """
     file = f"{about.name}-{about.version}{ENDINGS[about.media_type]}"
     return {
         "Content-Type": about.media_type,
@@ -124,7 +127,7 @@ def headers_of(digest: bytes, about: Document) -> dict[str, str]:
 
 
 def _refused(refusal: Refused) -> web.Response:
-    """A document that is unknown here may be known a block later."""
+    """Return an uncacheable error response, because an unknown document may exist one block later."""
     response = refused(refusal)
     response.headers["Cache-Control"] = "no-store"
     if refusal.code == "rpc.busy":

@@ -1,4 +1,4 @@
-"""The RPC's methods about emergencies; as `methods`, whose table they are a part of."""
+"""The RPC methods for emergency access."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ PERSONS: Final = 2
 
 
 class DepositParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`summary.deposit`."""
+    """The parameters of `summary.deposit`."""
 
     patient: Hex16
     envelope: Annotated[bytes, msgspec.Meta(max_length=SUMMARY_BYTES_MAX)]
 
 
 class OpenParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`summary.open`."""
+    """The parameters of `summary.open`."""
 
     patient: Hex16
     reason: Reason
@@ -81,11 +81,13 @@ async def open_(context: Context, params: OpenParams) -> Any:
 
 
 ROWS: Final = (
-    Method("emergency.alarms", "Overdue reviews, and openings that the chain does not know.", Empty, alarms),
-    Method("summary.deposit", "Hand over a sealed emergency summary.", DepositParams, deposit),
+    Method(
+        "emergency.alarms", "List overdue reviews and unreported offline emergency accesses.", Empty, alarms
+    ),
+    Method("summary.deposit", "Store an encrypted emergency summary.", DepositParams, deposit),
     Method(
         "summary.open",
-        "Open a summary while no quorum answers: the log first.",
+        "Log and release an emergency summary while no quorum is reachable.",
         OpenParams,
         open_,
         privileged=True,

@@ -33,7 +33,7 @@ from consilium.node.rpc.dispatch import (
 )
 
 READS_MAX: Final = 3
-"""A document is of one height: where a block came between two reads, all are made again, so many times."""
+"""The number of attempts to read a document at a single height, in case a block arrives between reads."""
 
 _W = TypeVar("_W", bound=codec.Wire)
 
@@ -60,7 +60,7 @@ async def resolve(context: Context, params: ResolveParams) -> Any:
 
 
 class _Reading:
-    """Reads of certified state, and the heights that they were of."""
+    """Reads certified state and records the heights that it saw."""
 
     def __init__(self, api: NodeApi) -> None:
         self._api = api
@@ -80,7 +80,7 @@ async def _owner(read: _Reading, named: DidKey) -> bytes:
 
 
 async def _shift(read: _Reading, identity: bytes, known: Identity) -> list[ShiftKey]:
-    """Session keys that were not ended. Whether one has expired is for whoever has a clock: the document says when."""
+    """Return the session keys that are not revoked. The document gives their expiry times for the caller to check."""
     sessions = await read.value(SESSIONS, identity) if known.kind == "practitioner" else None
     found: list[ShiftKey] = []
     for key in sessions.keys if sessions is not None else ():
@@ -91,5 +91,8 @@ async def _shift(read: _Reading, identity: bytes, known: Identity) -> list[Shift
 
 
 RESOLVE: Final = Method(
-    "identity.resolve", "The DID document of an identity, or of a key's identity.", ResolveParams, resolve
+    "identity.resolve",
+    "Return the DID document of an identity, or of a key's identity.",
+    ResolveParams,
+    resolve,
 )

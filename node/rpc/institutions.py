@@ -1,8 +1,7 @@
-"""Calls to an institution that come sealed: the RPC's method that passes them on, and what this node answers to those
-for its own institution.
+"""Encrypted calls between institutions: the RPC method that forwards them, and the handler for incoming ones.
 
-A sealed call has no more rights than one that comes from elsewhere without a token, and few methods are there for it:
-those that pages, gateways, commands and programs need from institutions other than their own.
+An encrypted call has the rights of an unauthenticated remote call. It can use only the few methods that clients
+need from other institutions.
 """
 
 from __future__ import annotations
@@ -49,12 +48,12 @@ ANSWERED: Final = frozenset(
         "staff.names",
     }
 )
-"""The methods that a sealed call may name."""
+"""The methods that an encrypted call may use."""
 RUNNING_MAX: Final = 64
 
 
 class AskParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`institutions.ask`."""
+    """The parameters of `institutions.ask`."""
 
     institution: Hex16
     sealed: Annotated[bytes, msgspec.Meta(max_length=CALL_BYTES_MAX)]
@@ -72,7 +71,7 @@ async def ask(context: Context, params: AskParams) -> Any:
 
 ASK: Final = Method(
     "institutions.ask",
-    "Pass a sealed call on to an institution's own node.",
+    "Forward an encrypted call to an institution's node.",
     AskParams,
     ask,
     waits=True,
@@ -81,7 +80,7 @@ ASK: Final = Method(
 
 
 class SealedAnswers:
-    """Opens calls to the institution whose key `own` is, and seals the answers. `methods` is the RPC's table."""
+    """Decrypts calls with the institution's key `own`, dispatches them to `methods`, and encrypts the responses."""
 
     def __init__(
         self,
@@ -103,8 +102,10 @@ class SealedAnswers:
         )
 
     async def answer(self, sealed: bytes) -> bytes | None:
-        """The answer, sealed; None to what wants none. Raises Refused `sealing.*` for what is not sealed to this
-        institution."""
+        """Return the encrypted response, or None for a notification.
+
+        Raises Refused `sealing.*` if the call cannot be decrypted.
+        """
         reply, call = open_call(self._own, sealed)
         said = await self._dispatcher.answer(call, Caller(privileged=False, passed_on=True))
         if said is None:

@@ -1,8 +1,8 @@
-"""JSON-RPC 2.0 without input or output: bytes to calls, answers to bytes.
+"""Parse JSON-RPC 2.0 requests and encode responses, without I/O.
 
-JSON is read strictly: UTF-8 only, no NaN or Infinity, no member twice in an object, no lone surrogate, and bounded
-before a tree grows from it: one pass over the raw bytes counts structure and depth, so that eight megabytes of `[]`
-cost nothing. Every error says in its message what to change, and carries the catalogue's entry in its data.
+Parsing is strict: UTF-8 only, with no NaN, Infinity, duplicate keys or lone surrogates. One pass over the raw bytes
+limits tokens and depth before a tree is built, so eight megabytes of `[]` cost almost nothing. Each error says what
+to change and carries its catalogue entry.
 
 Source: JSON-RPC 2.0 specification, www.jsonrpc.org/specification; RFC 8259 (JSON).
 """
@@ -76,7 +76,7 @@ class ErrorObject(msgspec.Struct, frozen=True):
 
 
 class ErrorResponse(msgspec.Struct, frozen=True):
-    """An answer that is an error."""
+    """A JSON-RPC error response."""
 
     error: ErrorObject
     id: Id
@@ -84,7 +84,7 @@ class ErrorResponse(msgspec.Struct, frozen=True):
 
 
 class ResultResponse(msgspec.Struct, frozen=True):
-    """An answer that is a result, already encoded: its size is known before it is sent."""
+    """A JSON-RPC success response. The result is already encoded, so its size is known before sending."""
 
     result: msgspec.Raw
     id: Id
@@ -96,14 +96,14 @@ Response = ErrorResponse | ResultResponse
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """What one body or frame held: calls, and answers to what was no call, in their order."""
+    """The contents of one body or frame, in order: valid calls, and error responses for invalid items."""
 
     items: tuple[Call | ErrorResponse, ...]
     batch: bool
 
 
 class Fault(Exception):
-    """One of the specification's own errors."""
+    """An error that the JSON-RPC specification defines."""
 
     def __init__(self, code: int, detail: str) -> None:
         self.code = code
@@ -112,7 +112,7 @@ class Fault(Exception):
 
 
 def fault_response(code: int, detail: str, identifier: Id) -> ErrorResponse:
-    """An answer with one of the specification's errors; `detail` tells a person what to change."""
+    """Build a response for a standard JSON-RPC error. `detail` says what to change."""
     phrase, name = _PHRASES[code]
     entry = CATALOGUE[name]
     data = ErrorData(name, entry.cause, entry.remedy, detail)
@@ -120,19 +120,19 @@ def fault_response(code: int, detail: str, identifier: Id) -> ErrorResponse:
 
 
 def refusal_response(refusal: Refused, identifier: Id) -> ErrorResponse:
-    """An answer with a catalogue error. A refusal may carry `retry_after_ms`."""
+    """Build a response for a catalogue error, including `retry_after_ms` if it has one."""
     return ErrorResponse(ErrorObject(REFUSED, str(refusal), refusal_data(refusal)), identifier)
 
 
 def refusal_data(refusal: Refused) -> ErrorData:
-    """The catalogue's entry and the refusal's own detail."""
+    """Return an error's catalogue entry and detail as response data."""
     cause, remedy = refusal.entry
     retry_after_ms: int | None = getattr(refusal, "retry_after_ms", None)
     return ErrorData(refusal.code, cause, remedy, refusal.detail, retry_after_ms)
 
 
 def parse(raw: bytes, batch_requests_max: int) -> Message:
-    """Read a body or frame. Never raises: what cannot be read is an answer in the message."""
+    """Parse a body or frame. This never raises; invalid items become error responses in the result."""
     try:
         value = _read(raw)
     except Fault as fault:
@@ -160,7 +160,7 @@ def encode_notification(method: str, params: Any) -> bytes:
 
 
 def quoted(text: str) -> str:
-    """Somebody else's text, short and printable, for a message."""
+    """Quote untrusted text for an error message, truncated and escaped."""
     shown = ascii(text[:QUOTED_CHARS_MAX])
     return shown if len(text) <= QUOTED_CHARS_MAX else f"{shown}…"
 
@@ -188,7 +188,7 @@ def _read(raw: bytes) -> Any:
 def _bound(raw: bytes) -> None:
     marks = raw.translate(None, _NO_MARKS)
     if len(marks) <= TOKENS_MAX and marks.count(b"[") + marks.count(b"{") <= DEPTH_MAX:
-        return  # within the limits wherever its strings end, as most messages are
+        return  # Most messages are within the limits even if punctuation inside strings is counted.
     depth = 0
     for count, match in enumerate(_STRUCTURE.finditer(raw)):
         kind = match.lastindex
@@ -208,12 +208,12 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     members = dict(pairs)
     if len(members) != len(pairs):
         (twice, _), *_ = Counter(name for name, _ in pairs).most_common(1)
-        raise ValueError(f"the member {quoted(twice)} stands twice in an object")
+        raise ValueError(f"the member {quoted(twice)} appears twice in an object")
     return members
 
 
 def _constant(name: str) -> NoReturn:
-    raise ValueError(f"{name} is no JSON value")
+    raise ValueError(f"{name} is not a JSON value")
 
 
 def _call(value: Any) -> Call | ErrorResponse:
@@ -242,6 +242,6 @@ def _problem(value: dict[str, Any]) -> str:
     if len(method) > METHOD_CHARS_MAX:
         return f"`method` has more than {METHOD_CHARS_MAX} characters"
     if not isinstance(value.get("params", {}), dict | list):
-        return "`params` must be an object or an array; leave it out where there are none"
+        return "`params` must be an object or an array; omit it if there are none"
     unknown = next((name for name in value if name not in _MEMBERS), None)
     return f"unknown member {quoted(unknown)}" if unknown is not None else ""

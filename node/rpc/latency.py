@@ -1,7 +1,6 @@
-"""How long transactions take at this node: from their admission here to the moment in which their block is durable.
+"""Measure the time from a transaction's admission at this node until its block is durable.
 
-Bounded: the oldest are forgotten where many never come to a block, and of one block only so many are observed. A class
-with a life on one event loop.
+Memory is bounded by dropping the oldest entries, and large blocks are sampled. Use it from one event loop.
 """
 
 from __future__ import annotations
@@ -13,11 +12,11 @@ from consilium.runtime.clock import monotonic_s
 
 REMEMBERED_MAX: Final = 65_536
 OBSERVED_PER_BLOCK_MAX: Final = 256
-"""Observing costs a microsecond or two, on the event loop; so many of a block show how the rest went."""
+"""The sample size per block, because each observation costs a microsecond or two on the event loop."""
 
 
 class Latency:
-    """`observe` is given seconds. `clock_s` is monotonic."""
+    """Tracks commit latency and passes it to `observe` in seconds. `clock_s` is monotonic."""
 
     def __init__(self, observe: Callable[[float], None], clock_s: Callable[[], float] = monotonic_s) -> None:
         self._observe = observe
@@ -28,13 +27,13 @@ class Latency:
         return len(self._admitted_s)
 
     def admitted(self, transaction: bytes) -> None:
-        """A transaction was taken in here."""
+        """Record a transaction's admission time."""
         if len(self._admitted_s) >= REMEMBERED_MAX:
             del self._admitted_s[next(iter(self._admitted_s))]
         self._admitted_s[transaction] = self._clock_s()
 
     def committed(self, transactions: Iterable[bytes]) -> None:
-        """A block with these is durable."""
+        """Observe the latency of a committed block's transactions."""
         now_s = self._clock_s()
         observed = 0
         for transaction in transactions:

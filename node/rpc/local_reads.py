@@ -1,4 +1,4 @@
-"""The RPC's methods about an institution's own records; as `methods`, whose table they are a part of."""
+"""The RPC methods for local reads of an institution's own records."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Time = Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
 
 
 class OpenParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`readings.open`."""
+    """The parameters of `readings.open`."""
 
     patient: Hex16
     reader: Hex16
@@ -30,7 +30,7 @@ class OpenParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class LinesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`readings.lines`."""
+    """The parameters of `readings.lines`."""
 
     patient: Hex16
     key: Hex32
@@ -63,14 +63,14 @@ async def lines(context: Context, params: LinesParams) -> Any:
 ROWS: Final = (
     Method(
         "readings.open",
-        "Open the institution's own records for a practitioner: the log first.",
+        "Log a practitioner's read of the institution's own records, and return their keys.",
         OpenParams,
         open_,
         privileged=True,
     ),
     Method(
         "readings.lines",
-        "Who read the institution's own records: for the patient.",
+        "List the local reads of a patient's records, for that patient.",
         LinesParams,
         lines,
     ),

@@ -1,9 +1,7 @@
-"""The RPC's methods: for each the Struct of `params` that its parameters must fit, and a handler.
+"""The RPC method table and the core handlers.
 
-Handlers translate and nothing else: JSON's hexadecimal and base64 to bytes, dataclasses to the shapes of
-`client.rpc.values`. `METHODS` at the end is the whole table; docs/reference/rpc.md has a section for each row, and
-a test holds
-them together.
+Handlers only convert between JSON values (`client.rpc.values`) and the node's types. `METHODS` is the complete
+table. A test checks that docs/reference/rpc.md has a section for each method.
 """
 
 from __future__ import annotations
@@ -70,7 +68,7 @@ WAIT_SPARE_S: Final = 5.0
 
 
 async def discover(context: Context, _: Empty) -> Any:
-    """The table itself, for people and generators of clients."""
+    """List the methods and their parameter schemas."""
     return {
         "methods": [
             {
@@ -245,8 +243,10 @@ async def accounting(context: Context, params: AccountingParams) -> Any:
 
 
 def cursor_of(text: str | None) -> Cursor:
-    """The cursor of a checked text; None is before everything. Raises msgspec.ValidationError for "now": only a stream
-    can mean that."""
+    """Parse a validated cursor; None means the beginning.
+
+    Raises msgspec.ValidationError for "now", which only streams support.
+    """
     if text is None:
         return values.BEFORE_ALL
     if text == values.NOW:
@@ -271,7 +271,7 @@ def _submission(answer: Submission) -> values.SubmissionValue:
     )
 
 
-@lru_cache(maxsize=1)  # a full pool says the same of thousands
+@lru_cache(maxsize=1)  # A full mempool returns the same error for thousands of transactions.
 def _error(code: str, detail: str, retry_after_ms: int | None) -> values.ErrorData:
     return msgspec.structs.replace(refusal_data(Refused(code, detail)), retry_after_ms=retry_after_ms)
 
@@ -284,15 +284,18 @@ def _settled(answer: Settled) -> values.SettledValue:
 
 _ROWS: Final = (
     Method("rpc.discover", "List the methods with the JSON schema of their parameters.", Empty, discover),
-    Method("node.status", "What the node is and how far it has come.", Empty, status),
-    Method("node.genesis", "The network's genesis document and chain id.", Empty, genesis),
+    Method("node.status", "Return the node's identity, height and health.", Empty, status),
+    Method("node.genesis", "Return the network's genesis document and chain id.", Empty, genesis),
     Method(
-        "node.newest", "What validators say of their newest block and the time, signed.", NewestParams, newest
+        "node.newest",
+        "Return validators' signed statements of their newest block and time.",
+        NewestParams,
+        newest,
     ),
-    Method("transaction.submit", "Hand in signed transactions.", SubmitParams, submit),
+    Method("transaction.submit", "Submit signed transactions.", SubmitParams, submit),
     Method(
         "transaction.commit",
-        "Hand in signed transactions, and wait until they are decided.",
+        "Submit signed transactions, and wait until they are committed.",
         CommitParams,
         commit,
         timeout_s=WAIT_MS_MAX / 1_000 + WAIT_SPARE_S,
@@ -307,46 +310,51 @@ _ROWS: Final = (
         waits=True,
     ),
     Method(
-        "transaction.get", "A committed transaction and what became of it.", TransactionParams, transaction
+        "transaction.get", "Return a committed transaction and its outcome.", TransactionParams, transaction
     ),
-    Method("block.get", "A block with its commit certificate.", BlockParams, block),
+    Method("block.get", "Return a block with its commit certificate.", BlockParams, block),
     RESOLVE,
     LIST,
     REASONS,
-    Method("state.get", "The certified value under a state key.", StateParams, state),
+    Method("state.get", "Return the certified value under a state key.", StateParams, state),
     Method(
         "receipt.get",
-        "A receipt that proves one fact offline.",
+        "Return a receipt that proves one fact offline.",
         VerdictReceiptParams | TransactionReceiptParams | StateReceiptParams,
         receipt,
     ),
-    Method("receipt.extend", "The same fact, hung from a later header.", ExtendParams, extend),
-    Method("events.list", "Events of committed blocks after a cursor.", EventsParams, events),
+    Method("receipt.extend", "Extend a receipt to a later header.", ExtendParams, extend),
+    Method("events.list", "List the events of committed blocks after a cursor.", EventsParams, events),
     Method(
         "events.subscribe",
-        "Events from a cursor on, as they come.",
+        "Stream events, starting from a cursor.",
         SubscribeParams,
         subscribe,
         websocket=True,
     ),
     Method("events.unsubscribe", "End a subscription.", UnsubscribeParams, unsubscribe, websocket=True),
-    Method("vault.put", "Store sealed envelopes durably.", PutParams, vault_put, privileged=True),
-    Method("vault.get", "An envelope by its digest.", GetParams, vault_get, privileged=True),
-    Method("custodian.deposit", "Hand over a custodian's sealed share.", DepositParams, deposit),
+    Method("vault.put", "Store encrypted envelopes durably.", PutParams, vault_put, privileged=True),
+    Method("vault.get", "Return an envelope by its digest.", GetParams, vault_get, privileged=True),
+    Method("custodian.deposit", "Give a custodian its encrypted key share.", DepositParams, deposit),
     Method(
         "custodian.conditions",
-        "Give a custodian a consent's sealed conditions.",
+        "Give a custodian a consent's encrypted conditions.",
         ConditionsParams,
         conditions,
     ),
     Method(
         "accounting.list",
-        "Lines of a patient's accounting, on a committed consultation.",
+        "List a patient's accounting of disclosures, after a committed consultation.",
         AccountingParams,
         accounting,
     ),
-    Method("custodian.release", "Ask a custodian to obey a committed allow.", ReleaseParams, release),
-    Method("custodian.piece", "The same for one record, in pieces.", PieceParams, piece),
+    Method(
+        "custodian.release",
+        "Release the records that a committed access decision allows.",
+        ReleaseParams,
+        release,
+    ),
+    Method("custodian.piece", "Release one large record in chunks.", PieceParams, piece),
     ASK,
     NAMES,
     *emergency.ROWS,

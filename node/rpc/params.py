@@ -1,6 +1,6 @@
-"""What the RPC's methods take: a Struct for each, whose bounds are checked where the request is decoded.
+"""The parameter Structs of the core RPC methods. Bounds are checked during decoding, and unknown fields are rejected.
 
-Nothing unknown is taken. What they answer is in `client.rpc.values`, for both ends.
+The result types are in `client.rpc.values`.
 """
 
 from __future__ import annotations

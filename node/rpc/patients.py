@@ -1,4 +1,4 @@
-"""The RPC's methods about finding patients; as `methods`, whose table they are a part of."""
+"""The RPC methods for patient discovery."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from consilium.node.services.patient_index.api import Question
 
 
 class InstallParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`patients.install`."""
+    """The parameters of `patients.install`."""
 
     deals: values.Deals
     replace: bool = False
 
 
 class PartParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`patients.part`."""
+    """The parameters of `patients.part`."""
 
     question: values.QuestionValue
     key: Hex32
@@ -28,14 +28,14 @@ class PartParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class LookParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`patients.look`."""
+    """The parameters of `patients.look`."""
 
     question: values.QuestionValue
     locator: Hex32
 
 
 class RegisterParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`patients.register`."""
+    """The parameters of `patients.register`."""
 
     patient: Hex16
     locator: Hex32
@@ -44,26 +44,26 @@ class RegisterParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ForgetParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`patients.forget`."""
+    """The parameters of `patients.forget`."""
 
     patient: Hex16
 
 
 class OwnParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`patients.seen` and `patients.withdraw`."""
+    """The parameters of `patients.seen` and `patients.withdraw`."""
 
     question: values.QuestionValue
 
 
 class LeaveParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`patients.leave`."""
+    """The parameters of `patients.leave`."""
 
     place: Hex32
     card: values.CardText
 
 
 class TakeParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`patients.take`."""
+    """The parameters of `patients.take`."""
 
     question: values.QuestionValue
     place: Hex32
@@ -126,15 +126,33 @@ async def take_card(context: Context, params: TakeParams) -> Any:
 
 
 ROWS: Final = (
-    Method("patients.key", "The deals that make the tag key.", Empty, key),
-    Method("patients.install", "Take a tag key.", InstallParams, install_key, privileged=True),
-    Method("patients.part", "A part of the tag of an official number.", PartParams, part),
-    Method("patients.look", "Whom a tag finds here: an id, sealed, or nothing.", LookParams, look),
-    Method("patients.register", "Find a patient by a number.", RegisterParams, register, privileged=True),
-    Method("patients.forget", "Find a patient no more.", ForgetParams, forget, privileged=True),
-    Method("patients.seen", "Tell a patient who looked for them.", OwnParams, seen),
-    Method("patients.withdraw", "Find the patient who asks no more.", OwnParams, withdraw),
-    Method("patients.leave", "Keep a patient's card for a one-time key.", LeaveParams, leave_card),
-    Method("patients.take", "Give out a card, once.", TakeParams, take_card),
+    Method("patients.key", "Return the deal files that define the lookup tag key.", Empty, key),
+    Method("patients.install", "Install a lookup tag key.", InstallParams, install_key, privileged=True),
+    Method(
+        "patients.part",
+        "Compute this institution's part of a national identifier's lookup tag.",
+        PartParams,
+        part,
+    ),
+    Method(
+        "patients.look",
+        "Look up a patient by tag, and return the encrypted id if there is a match.",
+        LookParams,
+        look,
+    ),
+    Method(
+        "patients.register",
+        "Register a patient's identifier in the patient index.",
+        RegisterParams,
+        register,
+        privileged=True,
+    ),
+    Method(
+        "patients.forget", "Remove a patient from the patient index.", ForgetParams, forget, privileged=True
+    ),
+    Method("patients.seen", "List who has looked up the requesting patient.", OwnParams, seen),
+    Method("patients.withdraw", "Remove the requesting patient from the patient index.", OwnParams, withdraw),
+    Method("patients.leave", "Store a patient's card under a one-time key.", LeaveParams, leave_card),
+    Method("patients.take", "Return a stored patient card, once only.", TakeParams, take_card),
 )
 """Rows of `methods.METHODS`."""

@@ -1,4 +1,4 @@
-"""The RPC's methods about sealed letters; as `methods`, whose table they are a part of."""
+"""The RPC methods for private data."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from consilium.node.rpc.dispatch import Context, Method
 
 
 class LeaveParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`letters.leave`."""
+    """The parameters of `letters.leave`."""
 
     request: values.LetterRequest
     letter: Letter
 
 
 class FetchParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`letters.fetch`."""
+    """The parameters of `letters.fetch`."""
 
     request: values.LetterRequest
     reply_to: Hex32
@@ -52,14 +52,14 @@ async def fetch(context: Context, params: FetchParams) -> Any:
 ROWS: Final = (
     Method(
         "letters.leave",
-        "Keep a sealed letter that a thing in state names.",
+        "Store encrypted private data that a state object references.",
         LeaveParams,
         leave,
         waits=True,
     ),
     Method(
         "letters.fetch",
-        "A sealed letter, for whom the thing names as reader.",
+        "Return private data to a reader that its state object lists.",
         FetchParams,
         fetch,
         waits=True,

@@ -1,4 +1,4 @@
-"""The RPC's `records.reasons`: why records were written, in words, for programs that speak JSON alone."""
+"""The RPC method `records.reasons`, which explains the basis on which records were written, for JSON-only clients."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ RECORDS_PER_CALL_MAX: Final = 256
 
 
 class ReasonsParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`records.reasons`."""
+    """The parameters of `records.reasons`."""
 
     records: Annotated[list[Hex16], msgspec.Meta(min_length=1, max_length=RECORDS_PER_CALL_MAX)]
 
@@ -27,7 +27,7 @@ async def reasons(context: Context, params: ReasonsParams) -> Any:
 
 
 async def _reason(api: NodeApi, record: Hex16) -> dict[str, Any]:
-    """Of one record; `author` is null where the ledger has none of this id."""
+    """Return the write basis of one record. `author` is null if the record is unknown."""
     raw, _ = await api.state(RECORDS.key(record))
     known = None if raw is None else RECORDS.decode(raw)
     if known is None:
@@ -44,4 +44,6 @@ async def _reason(api: NodeApi, record: Hex16) -> dict[str, Any]:
     }
 
 
-REASONS: Final = Method("records.reasons", "Why records were written, in words.", ReasonsParams, reasons)
+REASONS: Final = Method(
+    "records.reasons", "Explain the basis on which records were written.", ReasonsParams, reasons
+)

@@ -1,4 +1,4 @@
-"""The RPC's method about acts of people at home; as `methods`, whose table it is a part of."""
+"""The RPC method that relays home users' operations."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consilium.node.services.relay.api import HomeAct
 
 
 class CarryParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`acts.carry`."""
+    """The parameters of `acts.carry`."""
 
     chain_id: Hex32
     acts: Annotated[list[ActValue], msgspec.Meta(min_length=1, max_length=ACTS_MAX)]
@@ -27,7 +27,7 @@ async def carry(context: Context, params: CarryParams) -> Any:
 
 CARRYING: Final = Method(
     CARRY,
-    "Hand in what people at home signed, in the institution's name.",
+    "Relay operations signed by home users, in the institution's name.",
     CarryParams,
     carry,
     waits=True,

@@ -1,1 +1,1 @@
-"""Emergencies as a node sees them: overdue reviews, and summaries that open without a quorum."""
+"""Emergency access on a node: overdue break-glass reviews, and summaries that can be opened without a quorum."""

@@ -1,4 +1,4 @@
-"""What a running node answers about emergencies: the part of `node.rpc.api` that is theirs."""
+"""The emergency access part of the node's API (`node.rpc.api`)."""
 
 from __future__ import annotations
 
@@ -15,9 +15,12 @@ from consilium.contracts.access.summaries import SummaryOpening
 
 @dataclass(frozen=True, slots=True)
 class Owed:
-    """What an institution owes: `overdue` are reviews whose time is over, `open` counts all that wait, `uncounted`
-    those beyond its list, `told` the overdue ones that were told on the chain, `late` its openings that were
-    reported late."""
+    """An institution's break-glass review backlog.
+
+    `open` counts all pending reviews, `overdue` lists those past their deadline, and `uncounted` counts those
+    beyond the list's limit. `told` counts overdue reviews reported on the chain, and `late` counts offline accesses
+    that were reported late.
+    """
 
     institution: bytes
     open: int
@@ -29,10 +32,10 @@ class Owed:
 
 @dataclass(frozen=True, slots=True)
 class Alarms:
-    """What needs somebody's attention, at block time `time_ms`.
+    """The emergency access alarms at block time `time_ms`.
 
-    `unreported` are openings of summaries in this node's own log that the chain does not know, `is_overdue` whether
-    they should be there by now, `is_damaged` whether the log itself cannot be read.
+    `unreported` counts offline accesses in this node's log that are not on the chain yet. `is_overdue` means that
+    their reporting deadline has passed, and `is_damaged` that the log is unreadable.
     """
 
     time_ms: int
@@ -44,7 +47,7 @@ class Alarms:
 
 @dataclass(frozen=True, slots=True)
 class Signer:
-    """One of the two who open a summary: who, with which licence, with which key, and the signature of the request."""
+    """One of the two people who open an emergency summary, with their licence, key and request signature."""
 
     identity: bytes
     credential: bytes
@@ -54,7 +57,7 @@ class Signer:
 
 @dataclass(frozen=True, slots=True)
 class HandedOut:
-    """A sealed summary, and the entry that the node's log has of it, signed by the institution."""
+    """An encrypted emergency summary, with the signed log entry that records its release."""
 
     envelope: bytes
     entry: SummaryOpening
@@ -63,22 +66,25 @@ class HandedOut:
 
 
 class EmergencyDesk(Protocol):
-    """See the module."""
+    """The node's emergency access service."""
 
     async def alarms(self) -> Alarms:
-        """Reviews that are overdue, in the whole network; openings that are unreported, of this node."""
+        """Return the network's overdue reviews and this node's unreported offline accesses."""
         ...
 
     async def deposit_summary(self, patient: bytes, envelope: bytes) -> None:
-        """Keep a sealed summary that the chain says is placed with this node's institution. Durable on return.
+        """Durably store an encrypted summary that the chain assigns to this node's institution.
 
-        Raises Refused `summary.not_yours`, `summary.unknown`, `codec.oversized`, `store.*`."""
+        Raises Refused `summary.not_yours`, `summary.unknown`, `codec.oversized`, `store.*`.
+        """
         ...
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
     ) -> HandedOut:
-        """Write an entry of the log, then hand out a patient's sealed summary; only while no quorum answers.
+        """Log the access, then return a patient's encrypted summary. This is allowed only while no quorum is
+        reachable.
 
-        Raises Refused `summary.*`, `credential.*`, `identity.*`, `vault.unknown`."""
+        Raises Refused `summary.*`, `credential.*`, `identity.*`, `vault.unknown`.
+        """
         ...

@@ -1,9 +1,8 @@
-"""Emergencies are not forgotten: overdue reviews are counted and told, and the log of openings reaches the chain.
+"""Track overdue break-glass reviews and report offline emergency accesses to the chain.
 
-What is owed stands in state, where one entry names the institutions that owe; so every node sees the same. A review
-that is overdue is told on the chain by a node of another institution than the one that owes it; so that not all do,
-each waits longer the further its key is from the emergency's id in the order of keys, and looks first. An
-institution's own node reports its openings as soon as blocks are decided again.
+Pending reviews are in state, so every node sees the same ones. A node of a different institution reports an overdue
+review. To avoid duplicates, each node waits in proportion to its key's distance from the emergency's id and checks
+state first. A node reports its own offline accesses as soon as blocks are committed again.
 """
 
 from __future__ import annotations
@@ -32,18 +31,18 @@ from consilium.storage.height import Tip
 
 LOOK_S: Final = 2.0
 TURN_MS: Final = 10_000
-"""So long each node waits for the one whose turn to report is before."""
+"""The delay per position in the reporting order."""
 REPORTS_PER_LOOK_MAX: Final = 16
 TOLD: Final = (OK, "emergency.not_overdue", "emergency.reported_already")
-"""Answers after which another try would change nothing."""
+"""The result codes that end the retries."""
 FORGET_LOOKS: Final = 30
-"""At one of so many looks, summaries that the chain names no more are removed; they are not opened before either."""
+"""The number of checks between deletions of withdrawn summaries. They cannot be opened in the meantime."""
 
 _log = structlog.get_logger("consilium.oversight")
 
 
 class Oversight:
-    """Implements `EmergencyDesk`. `run` is a task of the node; `counted` is told the alarms at each look."""
+    """Implements `EmergencyDesk` and runs the periodic checks. `counted` receives the alarms after each check."""
 
     def __init__(
         self,
@@ -70,22 +69,19 @@ class Oversight:
         self._looks = 0
         self._seen_height: int | None = None
         self._returned_ms: int | None = None
-        """Block time of the first block after the newest opening: since then its report is owed."""
+        """The time of the first block after the newest offline access, which starts the reporting deadline."""
         self._told: dict[bytes, None] = {}
         self._last: Alarms | None = None
 
     async def alarms(self) -> Alarms:
-        """As `EmergencyDesk`."""
         return await asyncio.to_thread(self._alarms)
 
     async def deposit_summary(self, patient: bytes, envelope: bytes) -> None:
-        """As `EmergencyDesk`."""
         await asyncio.to_thread(self._required().deposit, patient, envelope)
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
     ) -> HandedOut:
-        """As `EmergencyDesk`."""
         in_reach = self._reaches_quorum()
         handed = await asyncio.to_thread(
             self._required().open, patient, reason, opened_ms, signers, in_reach=in_reach
@@ -94,13 +90,13 @@ class Oversight:
         return handed
 
     async def run(self) -> None:
-        """Look again and again, until cancelled."""
+        """Check periodically until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(self._look_s)
 
     async def look(self) -> None:
-        """Look, count, report, tell, once."""
+        """Update the alarms, and report offline accesses and overdue reviews."""
         self._looks += 1
         alarms = await self.alarms()
         self._last = alarms
@@ -112,7 +108,7 @@ class Oversight:
             await self._tell_overdue(self._submitter, alarms)
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`, as of the last look."""
+        """Return the result of the last check, for `NodeApi.status`."""
         seen = self._last
         if seen is None:
             return {}
@@ -151,7 +147,7 @@ class Oversight:
         )
 
     async def _report_openings(self, submitter: Submitter) -> None:
-        """Entries in their order, once a block is newer than the newest of them."""
+        """Report logged offline accesses in order, once the chain has a newer block."""
         desk = self._required()
         tip = self._tip()
         if tip.height == self._seen_height:
@@ -176,11 +172,11 @@ class Oversight:
             code = await submitter.submit(operation("summary.report", body))
             _log.warning("summary.reported", sequence=logged.entry.sequence, code=code)
             if code not in (OK, "summary.out_of_order"):
-                self._seen_height = None  # again at the next look
+                self._seen_height = None  # Retry at the next check.
                 return
 
     async def _tell_overdue(self, submitter: Submitter, alarms: Alarms) -> None:
-        """At most one report at a look: others take their turns."""
+        """Report at most one overdue review per check, so that other nodes take their turns."""
         for owed in alarms.institutions:
             if owed.institution == submitter.institution:
                 continue
@@ -197,7 +193,7 @@ class Oversight:
                 code = await submitter.submit(operation("emergency.report_overdue", body))
                 _log.warning("emergency.overdue_told", glass=review.glass.hex(), code=code)
                 if code not in TOLD:
-                    self._told.pop(review.glass, None)  # again at a later look
+                    self._told.pop(review.glass, None)  # Retry at a later check.
                 return
 
     def _remember(self, glass: bytes) -> None:
@@ -206,7 +202,7 @@ class Oversight:
         self._told[glass] = None
 
     def _turn(self, glass: bytes, owing: bytes) -> int:
-        """How many others report before this node: those of other institutions, in the order of keys from the id on."""
+        """Return this node's position in the reporting order: other institutions' nodes, by key, starting at the id."""
         others = [one.key for one in self._validators().validators if one.institution != owing]
         order = sorted({*others, self._key})
         first = sum(1 for one in order if one[: len(glass)] < glass) % len(order)
@@ -214,5 +210,5 @@ class Oversight:
 
     def _required(self) -> SummaryDesk:
         if self._desk is None:
-            raise Refused("summary.not_yours", "this node has no institution's wallet")
+            raise Refused("summary.not_yours", "this node has no institution wallet")
         return self._desk

@@ -1,10 +1,10 @@
-"""Sealed emergency summaries of an institution: kept as files, handed out by log-first while no quorum answers.
+"""Store an institution's encrypted emergency summaries, and release them while no quorum is reachable.
 
-    data/emergency/summaries/<patient>.summary    the envelope, as it was sealed
-    data/emergency/log                            what was handed out (`summary_log`)
+    data/emergency/summaries/<patient>.summary    the encrypted envelope
+    data/emergency/log                            the log of releases, written first (`summary_log`)
 
-They stand apart from the vault, for they are needed when nothing else works. What the chain does not say is placed here
-is not taken, and what it says no more is removed, when the node hears of it.
+They are stored outside the vault, because they are needed when nothing else works. The node accepts only summaries that
+the chain assigns to it, and deletes them once it learns that they were withdrawn.
 """
 
 from __future__ import annotations
@@ -34,18 +34,18 @@ from consilium.storage.height import Tip
 SUMMARY_BYTES_MAX: Final = 1024 * 1024
 SUMMARIES_MAX: Final = 200_000
 CLOCK_MS_MAX: Final = 5 * 60 * 1000
-"""The two persons' computer and the node must agree on the time by so much."""
+"""The maximum clock difference between the requesters' computer and the node."""
 SILENCE_MS: Final = 10_000
-"""With no quorum of validators in reach, so long without a block is enough to say that no quorum answers."""
+"""The time without a block after which summaries can be opened, if no quorum is reachable."""
 STANDSTILL_MS: Final = 120_000
-"""And so long is enough whoever is in reach."""
+"""The time without a block after which summaries can be opened even if a quorum is reachable."""
 SUFFIX: Final = ".summary"
 ENDED: Final = ("summary.opted_out", "erasure.erased")
-"""Why a summary may not be opened and never will: it is removed."""
+"""The errors that permanently prevent opening a summary, so that it is deleted."""
 
 
 class SummaryDesk:
-    """See the module. Methods block for disk: they run in a thread."""
+    """Stores and releases emergency summaries. Methods block on disk I/O, so call them in a thread."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class SummaryDesk:
         clock: NodeClock,
         idle_ms: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`idle_ms`: for how long no block has come, by a clock that does not jump."""
+        """`idle_ms` returns the monotonic time since the last block."""
         self._idle_ms = idle_ms
         self._folder = folder / "summaries"
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -72,11 +72,11 @@ class SummaryDesk:
 
     @property
     def institution(self) -> bytes:
-        """Whose summaries these are (16 bytes)."""
+        """The 16-byte id of the institution that holds the summaries."""
         return self._wallet.identity
 
     def deposit(self, patient: bytes, envelope: bytes) -> None:
-        """Keep a summary, if the chain says that this very envelope is placed here. As `EmergencyDesk`."""
+        """Store a summary if the chain assigns this envelope to this institution. See `EmergencyDesk`."""
         if len(envelope) > SUMMARY_BYTES_MAX:
             raise Refused("codec.oversized", f"a summary has at most {SUMMARY_BYTES_MAX} bytes")
         placed = summaries.SUMMARIES.get(self._state(), patient, self.institution)
@@ -86,7 +86,7 @@ class SummaryDesk:
         path = self._path(patient)
         fresh = not path.exists()
         if not fresh and path.read_bytes() == envelope:
-            return  # anybody may deposit: what is kept already costs no write
+            return  # Deposits are unauthenticated, so a duplicate must not cost a write.
         if fresh and self._count >= SUMMARIES_MAX:
             raise Refused("summary.too_many", f"{self._count} summaries are kept")
         files.write_atomically(path, envelope, files.SECRET_MODE)
@@ -95,7 +95,10 @@ class SummaryDesk:
     def open(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer], *, in_reach: bool
     ) -> HandedOut:
-        """Log first, then hand out. As `EmergencyDesk`; `in_reach`: the node reaches a quorum of validators."""
+        """Log the access, then return the summary (see `EmergencyDesk`).
+
+        `in_reach` is whether a quorum is reachable.
+        """
         state, now_ms = self._state(), self._clock()
         tip = self._tip()
         self._require_silence(tip, now_ms, in_reach)
@@ -145,16 +148,16 @@ class SummaryDesk:
         return HandedOut(envelope, logged.entry, logged.institution_key, logged.signature)
 
     def unreported(self, state: StateReader) -> int:
-        """How many entries of the log the chain does not know."""
+        """Return the number of log entries that are not on the chain yet."""
         return max(0, self.log.count - summaries.openings_of(state, self.institution).count)
 
     def next_report(self, state: StateReader) -> Logged | None:
-        """The next entry that the chain should hear of, if there is one. Raises Refused `summary.bad_log`."""
+        """Return the next log entry to report to the chain, if any. Raises Refused `summary.bad_log`."""
         reported = summaries.openings_of(state, self.institution).count
         return self.log.entry(reported + 1) if reported < self.log.count else None
 
     def forget(self) -> int:
-        """Remove what the chain says is placed here no more, or must not be opened. Returns how many."""
+        """Delete the summaries that were withdrawn, opted out of or erased, and return how many."""
         state, gone = self._state(), 0
         for patient, path in list(self._kept()):
             placed = summaries.SUMMARIES.get(state, patient, self.institution)
@@ -166,14 +169,14 @@ class SummaryDesk:
 
     def _require_silence(self, tip: Tip, now_ms: int, in_reach: bool) -> None:
         age_ms = now_ms - tip.time_ms
-        # Block time may lie ahead of the clock, where many clocks were wrong and were put right.
+        # Block time can be ahead of the clock if many clocks were wrong and were corrected.
         silent = max(age_ms, self._idle_ms()) >= SILENCE_MS and not in_reach
         if not silent and age_ms < STANDSTILL_MS:
             raise Refused("summary.quorum_present", f"the newest block is {age_ms // 1000} s old")
 
     def _two(self, signers: Sequence[Signer]) -> tuple[Signer, Signer]:
         if len(signers) != summaries.PERSONS_MIN or signers[0].identity == signers[1].identity:
-            raise Refused("summary.not_a_holder", "two different persons open a summary")
+            raise Refused("summary.not_a_holder", "two different people are required to open a summary")
         return signers[0], signers[1]
 
     def _require_holder(
@@ -197,7 +200,7 @@ class SummaryDesk:
         except Refused as refusal:
             raise Refused("vault.unknown", f"the summary is not kept here: {refusal.code}") from None
         if envelope_digest(envelope) != digest:
-            raise Refused("vault.unknown", "the summary that is kept here is another one")
+            raise Refused("vault.unknown", "the stored summary is not the one that the ledger lists")
         return envelope
 
     def _kept(self) -> Sequence[tuple[bytes, Path]]:

@@ -1,10 +1,9 @@
-"""The log of openings: what an institution did while no quorum answered, kept until the chain has it, and after.
+"""The log of offline emergency accesses. Entries are kept even after they are reported to the chain.
 
     data/emergency/log/<sequence>.opening    canonical [entry, the institution's key, its signature]
 
-One file for each entry, synced before anything is handed out, each chained to the one before. A log that does not
-hold together is never mended: nothing more is opened, and the alarm says so. One that was lost with its disk goes
-on where the chain has it.
+Each entry is one file, chained to the previous entry and synced before the summary is released. A corrupt log is never
+repaired: releases stop and an alarm is raised. A log that was lost with its disk continues from the chain's position.
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ from consilium.runtime import files
 LOGGED_BYTES_MAX: Final = 2_048
 OPENINGS_MAX: Final = 100_000
 UNREPORTED_MAX: Final = 1_024
-"""A node that could not report so many would better not go on."""
+"""The limit of unreported entries, beyond which the node opens no more summaries."""
 SUFFIX: Final = ".opening"
 
 
 class Logged(codec.Wire, frozen=True):
-    """An entry as the file has it. `signature` is over the entry's hash."""
+    """A stored log entry. `signature` covers the entry's hash."""
 
     entry: SummaryOpening
     institution_key: codec.Bytes32
@@ -41,17 +40,17 @@ class Logged(codec.Wire, frozen=True):
 
 
 class SummaryLog:
-    """See the module. Methods block for disk."""
+    """The hash-chained log of offline emergency accesses. Methods block on disk I/O."""
 
     def __init__(self, folder: Path, institution: bytes) -> None:
         self._folder = folder
         self._institution = institution
         self._lock = threading.Lock()
         self._offset = 0
-        """How many entries came before the first one that is here."""
+        """The number of entries before the first locally stored one."""
         self._hashes: list[bytes] = []
         self.damage: str = ""
-        """Why the log cannot be used; empty where it can."""
+        """The reason why the log is unusable, or an empty string."""
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
             self._read()
@@ -64,7 +63,7 @@ class SummaryLog:
         return self._offset + len(self._hashes)
 
     def write(self, entry: SummaryOpening, key: SigningKey, reported: Openings) -> Logged:
-        """Append an entry, with its place and signature. Durable on return. `reported` is what the chain has.
+        """Number, sign and durably append an entry. `reported` is the log's position on the chain.
 
         Raises Refused `summary.bad_log`, `summary.too_many`.
         """

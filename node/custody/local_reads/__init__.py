@@ -1,1 +1,1 @@
-"""An institution's own records, read without waiting for the ledger: logged first, committed to within an hour."""
+"""Local reads of an institution's own records, which are logged first and committed to the ledger within an hour."""

@@ -1,8 +1,8 @@
-"""Has the ledger commit to the log of readings, in batches, within an hour of each.
+"""Commit the local read log to the ledger in batches, within an hour of each read.
 
-What is owed follows from the log and the state alone: so a crash, an answer that was lost or a quorum that is cut off
-loses nothing, and nothing is committed twice, for a batch names the line that it follows. Where the network's rules
-have no such operation yet, the log waits, and the status says so.
+The backlog is derived from the log and the state, so a crash, lost response or partition loses nothing. Each batch
+names the entry that it follows, so nothing is committed twice. If the network's protocol version lacks the
+operation, the log waits and the status reports that.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from consilium.node.mempool.submitter import Submits
 
 LOOK_S: Final = 5.0
 GATHER_MS: Final = 10 * 60 * 1000
-"""So long a reading waits for others to be committed to with: who reads how often hardly shows."""
+"""How long entries are collected into a batch, which also hides the frequency of individual reads."""
 SHARED_VERSION_MIN: Final = 3
-"""Of the shared rules: those before do not know the operation."""
+"""The first protocol version that has the `readings.commit` operation."""
 
 _log = structlog.get_logger("consilium.readings")
 
 
 @dataclass(frozen=True, slots=True)
 class Owed:
-    """Readings that the ledger has no commitment to: how many, since when (ms; None where there is none)."""
+    """The uncommitted local reads: their count, and the time of the oldest in milliseconds (None if there are none)."""
 
     count: int
     since_ms: int | None
@@ -46,7 +46,7 @@ class Owed:
 
 
 class ReadingsCommitter:
-    """See the module. `run` is a task of the node; `counted` is told what is owed at each look."""
+    """A background task that commits the local read log. `counted` receives the backlog after each check."""
 
     def __init__(
         self,
@@ -67,14 +67,14 @@ class ReadingsCommitter:
         self._owed = Owed(0, None, False, False, "")
 
     async def run(self) -> None:
-        """Check the whole log once, then look again and again, until cancelled."""
+        """Verify the whole log once, then check periodically until cancelled."""
         await asyncio.to_thread(self._desk.log.check, self._desk.is_batch_end)
         while True:
             await self.look()
             await asyncio.sleep(LOOK_S)
 
     async def look(self) -> None:
-        """Commit to what is due, and say what is owed."""
+        """Commit the entries that are due, and report the backlog."""
         known, batch = await asyncio.to_thread(self._due)
         self._say(self._owing(batch))
         if not batch or self._owed.waits_for_rules or not self._is_time(batch):
@@ -86,11 +86,11 @@ class ReadingsCommitter:
             _log.info("readings.committed", lines=len(batch))
             _, left = await asyncio.to_thread(self._due)
             self._say(self._owing(left))
-        else:  # what became of it, the next look sees in state
+        else:  # The next check reads the outcome from state.
             _log.warning("readings.not_committed", code=code, lines=len(batch))
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`, as of the last look."""
+        """Return the result of the last check, for `NodeApi.status`."""
         return {
             "uncommitted": self._owed.count,
             "overdue": self._owed.is_overdue,
@@ -108,7 +108,7 @@ class ReadingsCommitter:
             return known, []
 
     def _is_time(self, batch: list[LoggedReading]) -> bool:
-        """Whether the oldest waited long enough, or the clock went back, or no more fit."""
+        """Return whether a batch is due: it is full, its oldest entry has waited long enough, or the clock went back."""
         waited_ms = self._clock_ms() - batch[0].entry.read_ms
         return len(batch) == readings.LINES_PER_BATCH_MAX or not -GATHER_MS < waited_ms < GATHER_MS
 

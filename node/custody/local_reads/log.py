@@ -1,8 +1,8 @@
-"""The log of who read the institution's own records: a line is durable before a record opens.
+"""The log of local reads of the institution's own records. Each entry is durable before the record is decrypted.
 
-It stands beside the shares, and so in every backup: a row for each line, and one by which the lines about a patient are
-found. What does not hold together is never mended: nothing more is opened, and the first wrong line has a name. A log
-that was lost with its disk, or came back from an older backup, goes on where the chain has it.
+It lives in the share store, so every backup includes it, and has an index by patient. A corrupt log is never
+repaired: local reads stop, and the first invalid entry is reported. A log that was lost or restored from an older
+backup continues from the chain's last commitment.
 """
 
 from __future__ import annotations
@@ -33,18 +33,21 @@ LOGGED_BYTES_MAX: Final = LINE_BYTES_MAX + 128
 
 
 class OwnReadingLog:
-    """See the module. `committed` is how far the chain has a commitment. Methods block for disk; any thread calls."""
+    """The thread-safe, hash-chained local read log.
+
+    `committed` is its position on the chain. Methods block on disk I/O.
+    """
 
     def __init__(self, store: KeyValue, institution: bytes, committed: ReadingLog) -> None:
         self._store = store
         self._institution = institution
         self._lock = threading.Lock()
         self.damage: str = ""
-        """Why the log cannot be used; empty where it can."""
+        """The reason why the log is unusable, or an empty string."""
         self.missing = 0
-        """Lines that the chain has a commitment to and that were not here at the last `check`."""
+        """The number of committed entries that were missing locally at the last `check`."""
         self.count = 0
-        """The place of the newest line."""
+        """The sequence number of the newest entry."""
         self._last = FIRST
         try:
             self._read(committed)
@@ -52,7 +55,7 @@ class OwnReadingLog:
             self.damage = refusal.detail
 
     def write(self, entry: OwnReading, key: SigningKey, committed: ReadingLog) -> LoggedReading:
-        """Append a line, with its place and signature. Durable on return. Raises Refused `readings.bad_log`."""
+        """Number, sign and durably append an entry. Raises Refused `readings.bad_log`."""
         with self._lock:
             self._require_sound()
             if self.count < committed.lines:
@@ -69,7 +72,7 @@ class OwnReadingLog:
             return logged
 
     def line(self, sequence: int) -> LoggedReading:
-        """A line by its place, from 1. Raises Refused `readings.bad_log`."""
+        """Return an entry by its sequence number, starting at 1. Raises Refused `readings.bad_log`."""
         raw = self._store.get(schema.reading_key(sequence))
         if raw is None:
             raise Refused("readings.bad_log", f"entry {sequence} is missing")
@@ -80,29 +83,32 @@ class OwnReadingLog:
             raise Refused("readings.bad_log", newer or f"entry {sequence}: {refusal.code}") from None
 
     def batch(self, committed: ReadingLog) -> list[LoggedReading]:
-        """The lines that the next commitment is about, oldest first. Raises Refused `readings.bad_log`."""
+        """Return the entries for the next commitment, oldest first. Raises Refused `readings.bad_log`."""
         self._require_sound()
         last = min(self.count, committed.lines + LINES_PER_BATCH_MAX)
         return list(self._follows(committed.lines + 1, last, committed.last))
 
     def about(self, patient: bytes, after: int, limit: int) -> list[LoggedReading]:
-        """The lines about a patient from number `after` + 1 on."""
+        """Return the entries about a patient, starting at number `after` + 1."""
         start = schema.reading_of_key(patient, after + 1)
         found = self._store.iterate(schema.OWN_READING_OF + patient, start=start, limit=limit)
         return [self.line(int.from_bytes(raw, "big")) for _, raw in found]
 
     def proved(self, logged: LoggedReading, number: int, batch: ReadingBatch) -> ProvedReading:
-        """A line with its way to the commitment `number`. Raises Refused `readings.bad_log` where it is in none."""
+        """Return an entry with its inclusion proof in commitment `number`.
+
+        Raises Refused `readings.bad_log` on a mismatch.
+        """
         hashes = [self.line(one).entry.hash for one in range(batch.first, batch.first + batch.count)]
         if merkle_root(hashes) != batch.root:
             named = f"an entry from {batch.first} to {batch.first + batch.count - 1}"
-            raise Refused("readings.bad_log", f"{named} is not what the ledger has a commitment to")
+            raise Refused("readings.bad_log", f"{named} does not match the ledger's commitment")
         return ProvedReading(logged, number, inclusion_proof(hashes, logged.entry.sequence - batch.first))
 
     def check(self, is_batch_end: Callable[[int], bool]) -> None:
-        """Look at every line that is here, remember the first that is wrong, and count those that are missing.
+        """Verify every stored entry, record the first invalid one, and count the missing ones.
 
-        A log that was lost goes on after the end of a batch: the chain vouches for what its first line follows.
+        A gap may end only at a batch boundary, where the chain confirms the next entry's predecessor.
         """
         previous, expected, missing = FIRST, 1, 0
         try:
@@ -129,7 +135,7 @@ class OwnReadingLog:
         known = self._store.get(schema.reading_key(committed.lines))
         if known is not None and self.line(committed.lines).entry.hash != committed.last:
             named = f"entry {committed.lines}"
-            raise Refused("readings.bad_log", f"{named} is not what the ledger has a commitment to")
+            raise Refused("readings.bad_log", f"{named} does not match the ledger's commitment")
         self._last = committed.last
         for logged in self._follows(committed.lines + 1, held, committed.last):
             self._last = logged.entry.hash

@@ -1,7 +1,7 @@
-"""Opens what the institution recorded, for its own practitioners: the log first, then the institution's key.
+"""Let an institution's practitioners read its own records without the network, logging each read first.
 
-The institution's key never leaves the node: what is handed out are the data keys of the records that the line names,
-sealed to the request. Nothing is asked of the network; whatever this node knows to be erased stays closed.
+The institution's key never leaves the node. The service returns only the data keys of the logged records, encrypted
+for the request. Records that this node knows to be erased stay inaccessible.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.runtime.clock import NodeClock
 
 CLOCK_MS_MAX: Final = 5 * 60 * 1000
-"""The reader's computer and the node must agree on the time by so much."""
+"""The maximum clock difference between the reader's computer and the node."""
 LINES_PER_ANSWER_MAX: Final = 64
 SALT_BYTES: Final = 32
 
@@ -47,7 +47,7 @@ class Envelopes(Protocol):
 
 
 class OwnRecordsDesk:
-    """See the module. Methods block for disk: they run in a thread."""
+    """The local read service. Methods block on disk I/O, so call them in a thread."""
 
     def __init__(
         self,
@@ -68,12 +68,15 @@ class OwnRecordsDesk:
 
     @property
     def institution(self) -> bytes:
-        """Whose records these are (16 bytes)."""
+        """The 16-byte id of the institution that owns the records."""
         return self.wallet.identity
 
     def open(self, asked: OwnRequest) -> bytes:
-        """The data keys of the records, in their order, sealed to the request's key. Raises Refused `readings.*`,
-        `identity.*`, `consent.unknown_purpose`, `erasure.erased`, `vault.*`, `sealing.*`."""
+        """Log the read, and return the records' data keys in order, encrypted for the request's key.
+
+        Raises Refused `readings.*`, `identity.*`, `consent.unknown_purpose`, `erasure.erased`, `vault.*`,
+        `sealing.*`.
+        """
         state = self._state()
         self._require_reader(asked, state)
         contexts = [self._context(one, asked.patient, state) for one in asked.records]
@@ -104,8 +107,10 @@ class OwnRecordsDesk:
     def lines(
         self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
     ) -> list[ProvedReading]:
-        """The lines about a patient, who signed `client.rpc.local_access_log.look_digest`, from number `after` + 1
-        on."""
+        """Return a patient's read log entries from number `after` + 1.
+
+        The patient must sign `client.rpc.local_access_log.look_digest`.
+        """
         state, now_ms = self._state(), self._clock()
         self._require_clock(asked_ms)
         problem = identity.key_standing(state, patient, key, now_ms)
@@ -120,7 +125,7 @@ class OwnRecordsDesk:
         return [self._proved(one, state) for one in found]
 
     def is_batch_end(self, sequence: int) -> bool:
-        """Whether a commitment ends with this line: a log that was lost goes on only there."""
+        """Return whether a commitment ends at this entry. A lost log can resume only at such a boundary."""
         state = self._state()
         if not 0 < sequence <= readings.log_of(state, self.institution).lines:
             return False
@@ -135,7 +140,7 @@ class OwnRecordsDesk:
         return self.log.proved(logged, number, self._batch(number, state))
 
     def _batch_of(self, sequence: int, state: StateReader) -> int:
-        """The last batch that begins at this line or before it."""
+        """Return the number of the last batch that starts at or before this entry."""
         low, high = 1, readings.log_of(state, self.institution).batches
         while low < high:
             middle = (low + high + 1) // 2
@@ -167,7 +172,7 @@ class OwnRecordsDesk:
             raise Refused("readings.bad_times", f"asked at {said_ms} ms; this node's clock says {now_ms}")
 
     def _context(self, identifier: bytes, patient: bytes, state: StateReader) -> tuple[Context, bytes]:
-        """What the chain says of a record, and the digest of its envelope."""
+        """Return a record's encryption context and envelope digest from the chain."""
         record = records.RECORDS.get(state, identifier)
         place = None if record is None else records.COMPARTMENTS.get(state, record.compartment)
         if record is None or place is None or (place.patient, record.author) != (patient, self.institution):

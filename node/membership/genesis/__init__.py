@@ -1,1 +1,1 @@
-"""A network begins: cards of its founders, the terms they agree on, and the genesis file."""
+"""Network creation: the founders' cards, their agreed terms, and the genesis file."""

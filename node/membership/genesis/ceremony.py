@@ -1,14 +1,12 @@
-"""Founding a network: each institution makes its own keys; cards travel, secrets do not; genesis follows from cards.
+"""The genesis ceremony. Each institution generates its own keys and shares only a public founding card.
 
-A *founding card* is what an institution makes public of itself: its node's key and address, and the public halves of
-its wallet. Both keys sign the card, so nobody founds a network with somebody else's keys. From the same cards, name,
-time and applications everybody builds the same genesis, and compares its chain id. Then each institution lets its
-folder join: the genesis and the other nodes' addresses go in, and the stores are made.
+A *founding card* holds the node's key and address and the wallet's public keys. Both keys sign it, which proves
+possession. From the same cards, name, time and applications, every founder builds the same genesis and compares its
+chain id. Each then adds the genesis and peer addresses to its node folder and creates the stores. Founders also
+agree on `terms`: credential issuers, authorities and network settings.
 
-Founders agree on *terms* too (`terms`): who issues credentials, who is an authority, and the network's settings.
-
-A node's folder holds `consilium.toml`, `node.key`, `institution.wallet`, `rpc.token`, `card.json`, after joining also
-`genesis.json`, `peers.toml` and the stores below `data`.
+A node's folder holds `consilium.toml`, `node.key`, `institution.wallet`, `rpc.token` and `card.json`. After
+joining, it also holds `genesis.json`, `peers.toml` and the stores under `data`.
 """
 
 from __future__ import annotations
@@ -63,7 +61,7 @@ _CARD_TAG: Final = Tag("consilium/founding-card/1")
 
 
 class FoundingCard(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What an institution makes public of itself. `node_proof` and `proof` are signatures over `digest`."""
+    """An institution's signed public keys and node address. `node_proof` and `proof` are signatures over `digest`."""
 
     format: str
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
@@ -82,20 +80,20 @@ class FoundingCard(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def digest(self) -> Digest:
-        """What both keys sign."""
+        """The digest that both keys sign."""
         return _card_digest(
             self.name, self.address, self.node_key, self.key, self.encryption_key, self.author_point
         )
 
     @property
     def peer(self) -> Peer:
-        """The node as others dial it."""
+        """The peer entry with which other nodes connect to this one."""
         return Peer(key=self.node_key, address=self.address, name=self.name)
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a node listens, and at which address the other nodes reach it."""
+    """A node's listening addresses, advertised address and role."""
 
     address: str
     p2p: tuple[str, int]
@@ -114,10 +112,10 @@ def make_folder(
     passphrase_file: str = "",
     cost: wallets.Cost = wallets.STANDARD,
 ) -> FoundingCard:
-    """Make an institution's keys, wallet, token and configuration in a new or empty folder, and its card.
+    """Create an institution's keys, wallet, token, configuration and founding card in a new or empty folder.
 
-    `passphrase_file` is where the running node will find the passphrase, relative to the folder; empty: it is given in
-    the environment. Raises Refused `founding.folder_taken`, `founding.bad_address`, `wallet.*`, `config.*`.
+    `passphrase_file` is relative to the folder; if it is empty, the node reads the passphrase from the environment.
+    Raises Refused `founding.folder_taken`, `founding.bad_address`, `wallet.*`, `config.*`.
     """
     check_address(place.address)
     if not 1 <= len(name) <= NAME_CHARS_MAX:
@@ -161,7 +159,7 @@ def make_card(name: str, address: str, node_key: SigningKey, wallet: wallets.Wal
 
 
 def card_to_json(card: FoundingCard) -> bytes:
-    """The file form of a card."""
+    """Encode a founding card as JSON."""
     return msgspec.json.format(encode_json(card), indent=2) + b"\n"
 
 
@@ -181,10 +179,10 @@ def read_card(path: Path) -> FoundingCard:
 
 
 def found(network: str, cards: Sequence[FoundingCard], time_ms: int, terms: Terms = NO_TERMS) -> Genesis:
-    """The genesis of a network of these institutions, the same whatever the order of the cards.
+    """Build the genesis document for these founders. The order of the cards does not matter.
 
-    Raises Refused `founding.bad_cards`: none, too many, or two with one key; `founding.bad_terms`: a role for an
-    institution that is no founder.
+    Raises Refused `founding.bad_cards` for no cards, too many or duplicate keys, and `founding.bad_terms` for a
+    role given to an institution that is not a founder.
     """
     if not 1 <= len(cards) <= VALIDATORS_MAX:
         raise Refused(
@@ -201,7 +199,7 @@ def found(network: str, cards: Sequence[FoundingCard], time_ms: int, terms: Term
     founders = {card.institution for card in ordered}
     for named in (*terms.issuers, *terms.authorities):
         if named not in founders:
-            raise Refused("founding.bad_terms", f"{named.hex()} is no founder")
+            raise Refused("founding.bad_terms", f"{named.hex()} is not a founder")
     genesis = Genesis(
         GENESIS_VERSION,
         network,
@@ -213,7 +211,7 @@ def found(network: str, cards: Sequence[FoundingCard], time_ms: int, terms: Term
             *first_rules(),
         ],
     )
-    # Held to the bounds of the wire: a name that is too long is found here and not by a node.
+    # The round trip enforces the wire limits here, rather than when a node starts.
     return codec.decode(codec.encode(genesis), Genesis, GENESIS_BYTES_MAX)
 
 
@@ -225,13 +223,11 @@ def join(
     *,
     newcomer: bool = False,
 ) -> Config:
-    """Complete a folder with the genesis and the other nodes' addresses. Its stores are made by `init_stores`.
+    """Add the genesis file and peer addresses to a node folder. `init_stores` then creates its stores.
 
-    Joining the same network again adds the cards that are new, and replaces the addresses that changed.
-
-    A `newcomer` is to become a validator of a network that others founded: it follows until governance has accepted
-    its key. Raises Refused `founding.not_a_founder` where the genesis does not name any other validator,
-    `founding.already_joined`, `config.*`.
+    Joining the same network again adds new cards and updates changed addresses. A `newcomer` joins an existing
+    network and follows it until governance accepts its key. Raises Refused `founding.not_a_founder` if any other
+    validator is not in the genesis, `founding.already_joined`, `config.*`.
     """
     config = load_config(folder / CONFIG_FILE, environment)
     own = files.load_node_key(config.key_path).public
@@ -240,7 +236,7 @@ def join(
         present = read_genesis(config.genesis_path)
         if present.chain_id != genesis.chain_id:
             raise Refused("founding.already_joined", f"{folder} belongs to {present.chain_id.hex()[:16]}…")
-    # A node that joined before may have another key by now than the one that it founded the network with.
+    # A node that joined earlier may have rotated its key since genesis.
     if config.node.role == "validator" and not (newcomer or is_known) and own not in genesis.validator_set:
         raise Refused("founding.not_a_founder", f"node key {own.hex()}")
     files.write_atomically(config.genesis_path, genesis_to_json(genesis))
@@ -264,7 +260,7 @@ def has_joined(folder: Path, environment: Mapping[str, str] = os.environ) -> boo
 
 
 def without_address(config: Config, genesis: Genesis) -> list[Validator]:
-    """The founders that a joined node does not know how to reach: no card of theirs was given."""
+    """Return the founders whose addresses this node lacks, because their cards were not supplied."""
     known = {files.load_node_key(config.key_path).public, *(bytes(peer.key) for peer in config.p2p.peers)}
     return [one for one in genesis.validator_set.validators if one.key not in known]
 
@@ -275,7 +271,7 @@ def read_genesis(path: Path) -> Genesis:
 
 
 def make_empty(folder: Path) -> None:
-    """Make the folder, or find it empty. Raises Refused `founding.folder_taken`."""
+    """Create the folder, or check that it is empty. Raises Refused `founding.folder_taken`."""
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         with os.scandir(folder) as items:
@@ -287,13 +283,16 @@ def make_empty(folder: Path) -> None:
 
 
 def first_rules() -> list[Operation]:
-    """What a new network runs from its beginning: the newest of all that this program has."""
+    """Return the genesis operation that activates the newest contract versions of this program."""
     known = [rules.Rules(one.name, one.version) for one in plugins.contracts()]
     return [operation("rules.found", rules.founded([*known, rules.Rules(rules.SHARED, max(SHARED))]))]
 
 
 def _settings(cards: Sequence[FoundingCard], terms: Terms) -> list[Operation]:
-    """A network of one founder has nobody to share a sensitive compartment with: it must say that one reads alone."""
+    """Return the settings operation.
+
+    A single founder cannot share sensitive compartments, so it needs a threshold of 1.
+    """
     if terms.settings is not None:
         return [operation("settings.found", terms.settings)]
     if len(cards) > 1:
@@ -315,7 +314,7 @@ def _card_digest(
 
 
 def card_fault(card: FoundingCard) -> str | None:
-    """What is wrong with a card, in words; None where it is sound."""
+    """Return why a founding card is invalid, or None if it is valid."""
     if card.format != CARD_FORMAT:
         return f"its format is not {CARD_FORMAT!r}"
     try:
@@ -323,7 +322,7 @@ def card_fault(card: FoundingCard) -> str | None:
     except ValueError as error:
         return f"its address: {error}"
     if not group.is_point(card.author_point):
-        return "its author_point is no point of the group"
+        return "its author_point is not a valid group element"
     digest = card.digest
     if not verify(card.node_key, digest, card.node_proof) or not verify(card.key, digest, card.proof):
         return "a signature does not verify: the card was changed"
@@ -331,7 +330,7 @@ def card_fault(card: FoundingCard) -> str | None:
 
 
 def check_address(address: str) -> None:
-    """Raises Refused `founding.bad_address` where no other node can dial it."""
+    """Raise Refused `founding.bad_address` if other nodes could not connect to the address."""
     try:
         _, port = host_and_port(address)
     except ValueError as error:

@@ -1,8 +1,8 @@
-"""What founders agree on beside their keys: who issues credentials, who is an authority, the network's settings.
+"""The founders' terms: credential issuers, authorities and network settings.
 
-Without an issuer nobody breaks a glass, and without an authority nobody issues a mandate. A network of people chooses
-them when it is founded, and changes its mind by vote (`ballot.ChangeRoles`, `ballot.ChangeSettings`). `local_terms` are
-those of a cluster on one machine, where everything can be tried.
+Break-glass access needs an issuer, and mandates need an authority. Founders choose them at genesis and can change
+them by vote (`ballot.ChangeRoles`, `ballot.ChangeSettings`). `local_terms` enables every feature for a local test
+cluster.
 """
 
 from __future__ import annotations
@@ -27,22 +27,24 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, identity_of
 from consilium.runtime.edited_files import read_toml
 
 ROLES: Final[list[identity.Role]] = ["author", "custodian", "manager"]
-"""What every founder is; the terms say who is more."""
+"""The roles of every founder. The terms can add more."""
 SETTINGS_BYTES_MAX: Final = 16 * 1024
 NO_CHANGES: Final[Mapping[str, Any]] = {}
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What founders agree on beside their keys. `issuers` and `authorities` are institutions (16 bytes); `settings`
-    None means the defaults, and, for a founder alone, that it reads alone."""
+    """The founders' terms. `issuers` and `authorities` are 16-byte institution ids.
+
+    If `settings` is None, the defaults apply, with a custodian threshold of 1 for a single founder.
+    """
 
     issuers: tuple[bytes, ...] = ()
     authorities: tuple[bytes, ...] = ()
     settings: Settings | None = None
 
     def roles(self, institution: bytes) -> list[identity.Role]:
-        """What an institution is, in the order of the alphabet."""
+        """Return an institution's roles in alphabetical order."""
         further: list[identity.Role] = []
         if institution in self.authorities:
             further.append("authority")
@@ -55,10 +57,10 @@ NO_TERMS: Final = Terms()
 
 
 def local_terms(institutions: Sequence[bytes], changes: Mapping[str, Any] = NO_CHANGES) -> Terms:
-    """The terms of a cluster on one machine: the last founder is an authority, the last two issue credentials (so that
-    each has somebody else's for its own staff), and emergency summaries are used. `changes` are settings by name.
+    """Return the terms for a local cluster, with the settings in `changes` applied.
 
-    Raises Refused `founding.bad_terms`, `settings.bad_policy`.
+    The last founder is an authority, the last two issue credentials (so that each has an independent issuer), and
+    emergency summaries are enabled. Raises Refused `founding.bad_terms`, `settings.bad_policy`.
     """
     least = min(DEFAULTS.sensitive_threshold_min, len(institutions))
     usual = {"emergency_summaries": True, "sensitive_threshold_min": least}
@@ -99,13 +101,14 @@ def changes_from(path: Path) -> dict[str, Any]:
         try:
             settings_from({name: value})
         except Refused as refusal:
-            if refusal.code == "founding.bad_terms":  # whether they fit together, all of them show
+            # Conflicts between settings are checked later, on the full set.
+            if refusal.code == "founding.bad_terms":
                 raise Refused(refusal.code, f"{file.place(name)}: {refusal.detail}") from None
     return file.document
 
 
 def roles_in(genesis: Genesis) -> dict[bytes, list[str]]:
-    """What each founder is, by institution. Raises Refused `codec.*` where the document holds what is none."""
+    """Return each founder's roles by institution id. Raises Refused `codec.*` for a malformed operation."""
     found: dict[bytes, list[str]] = {}
     for one in genesis.operations:
         if one.name == "identity.found":

@@ -1,2 +1,1 @@
-"""Letting an institution into a network that runs: one file, and one command on each side
-(docs/guides/users/cli.md)."""
+"""Invite an institution to a running network with one file and one command on each side (docs/guides/users/cli.md)."""

@@ -1,7 +1,7 @@
-"""The inviting node's part: lets newcomers in with their one-time keys, takes their cards, and proposes them.
+"""The inviting node's side: accept invitees by their one-time keys, receive their cards, and propose their admission.
 
-Invitations lie in files (`visitors_book`), so that one is known a moment after it was given out, without a restart, and
-nothing is forgotten by a node that ends at any point: what is to be done next follows from the files and the ledger.
+Invitations are stored in files (`invitee_store`), so a running node picks up new ones without a restart. The next
+step always follows from the files and the ledger, so a crash loses nothing.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ from consilium.runtime.clock import monotonic_s, wall_ns
 
 LOOK_S: Final = 1.0
 ANSWER_S: Final = 6.0
-"""So long a newcomer waits for its proposal to be decided on, before it hears how far it is."""
+"""How long a request waits for its proposal to be committed before the current progress is returned."""
 AGAIN_S: Final = 30.0
-"""What the ledger refused is proposed again after so long: an earlier proposal may have made room."""
+"""The delay before retrying a rejected proposal. An earlier proposal may have closed by then."""
 SETTLED_NS: Final = 1_000_000_000
-"""Clocks of file systems are coarse: what changed less than so long ago may change again and show the same time."""
+"""File timestamps are coarse, so a file changed within this time may change again with the same timestamp."""
 ARRIVAL_BYTES_MAX: Final = 16 * 1024
 
 _log = structlog.get_logger("consilium.inviting")
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What a newcomer hears: how far it is, or the code of the refusal, with its detail."""
+    """The response to an invitee: its progress, or an error code and detail."""
 
     progress: Progress | None = None
     code: str = ""
@@ -46,8 +46,11 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 class Reception:
-    """See the module. `run` is a task of the node. `expect` tells the mesh which keys to let in, `ledger` is called in
-    a thread, and `reload` has the node take the addresses that were added to its files."""
+    """A background task that handles invitations.
+
+    `expect` tells the mesh which keys to accept, `ledger` is called in a thread, and `reload` reloads the peer
+    addresses.
+    """
 
     def __init__(
         self,
@@ -69,26 +72,26 @@ class Reception:
         self._read_ns = 0
         self._visitors: dict[bytes, Visitor] = {}
         self._refused: dict[bytes, tuple[str, float]] = {}
-        """The code of the last refusal by the ledger, and when to propose again (monotonic seconds)."""
+        """Each invitee's last ledger error code and monotonic retry time."""
         self._told: dict[bytes, Progress] = {}
-        """How far each newcomer was when it was last seen to."""
+        """Each invitee's last known progress."""
         self._one_at_a_time = asyncio.Lock()
 
     async def run(self) -> None:
-        """Look again and again, until cancelled."""
+        """Check periodically until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(LOOK_S)
 
     async def look(self) -> None:
-        """Find new invitations, and see to those whose newcomers have come."""
+        """Load new invitations, and advance those whose invitees have connected."""
         await self._read()
         for visitor in list(self._visitors.values()):
             if visitor.arrival is not None and not visitor.ending:
                 await self._see_to(visitor)
 
     def status(self) -> list[dict[str, Any]]:
-        """Invitations that are open, for `NodeApi.status`, each with how far it is."""
+        """Return the open invitations and their progress, for `NodeApi.status`."""
         found = []
         for key, visitor in self._visitors.items():
             if not visitor.ending:
@@ -105,7 +108,7 @@ class Reception:
         return found
 
     async def attend(self, key: bytes, said: bytes) -> bytes:
-        """Take a newcomer's card, and answer how far it is."""
+        """Accept an invitee's card and return its progress."""
         try:
             if len(said) > ARRIVAL_BYTES_MAX:
                 raise Refused("codec.malformed", f"{len(said)} bytes")
@@ -129,7 +132,7 @@ class Reception:
             return
         is_settled = wall_ns() - changed_ns > SETTLED_NS
         self._visitors = {bytes(one.key): one for one in await asyncio.to_thread(self._book.visitors)}
-        # Those that are over are let in to hear so, as far as there is room.
+        # Also accept closed invitations, if there is space, so that their invitees learn the outcome.
         known = sorted(self._visitors.values(), key=lambda one: (bool(one.ending), -one.ends_ms))
         self._expect([bytes(one.key) for one in known[:VISITORS_MAX]], self.attend)
         self._read_ns = changed_ns if is_settled else 0
@@ -151,7 +154,7 @@ class Reception:
                 await asyncio.to_thread(self._book.end, visitor.key, ending)
 
     async def _let_in(self, visitor: Visitor) -> None:
-        """Know the newcomer's node from now on, under the name that this institution gave it."""
+        """Add the invitee's node as a peer, under the name in its invitation."""
         if visitor.arrival is None:
             return
         card = visitor.arrival.card
@@ -172,8 +175,10 @@ class Reception:
 
 
 def _write_down(config: Config, peer: Peer) -> bool:
-    """Put a newcomer's address into the peers file. False where it is known, or where the operator's own configuration
-    has another: that one stands."""
+    """Add an invitee's address to the peers file.
+
+    Return False if it is already there or the operator configured another.
+    """
     known = next((one for one in config.p2p.peers if one.key == peer.key), None)
     if known is not None and known.address == peer.address:
         return False

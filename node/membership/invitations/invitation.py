@@ -1,8 +1,8 @@
-"""The invitation: all that a newcomer needs to join a network, in one file.
+"""The invitation file, which holds everything that an institution needs to join a network.
 
-It has the genesis, the addresses of nodes with their keys, and the seed of a key that was made for this file. With that
-key the newcomer may hand in one card at the inviting node, and nothing else: what follows is for the institutions to
-decide. Whoever has the file can do so in the newcomer's place, so it is no public document.
+It contains the genesis, peer addresses and keys, and the seed of a one-time key. That key only allows submitting
+one founding card to the inviting node; the institutions then vote. Keep the file confidential, because any holder
+can use it.
 """
 
 from __future__ import annotations
@@ -43,9 +43,11 @@ class _Formatted(msgspec.Struct):
 
 
 class Invitation(msgspec.Struct, frozen=True):
-    """See the module. `name` is what the newcomer is called, `node` what its node is to be, `roles` what the
-    institution is to be, `host` the key of the inviting node, `rules` what the network runs, by name. `check` is over
-    all of it."""
+    """An invitation. `name`, `node` and `roles` give the invitee's name, node type and roles.
+
+    `host` is the inviting node's key, `rules` holds the active contract versions, and `check` is a checksum over
+    everything.
+    """
 
     format: str
     network: str
@@ -62,12 +64,12 @@ class Invitation(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> SigningKey:
-        """What opens the inviting node's port."""
+        """The one-time key that authenticates the invitee to the inviting node."""
         return SigningKey(bytes(self.seed))
 
     @property
     def inviting(self) -> Peer:
-        """The node that takes the card."""
+        """The inviting node."""
         return next(one for one in self.nodes if one.key == self.host)
 
     def document(self) -> Genesis:
@@ -76,24 +78,27 @@ class Invitation(msgspec.Struct, frozen=True):
 
 
 def sealed(invitation: Invitation) -> Invitation:
-    """The invitation with its check."""
+    """Return the invitation with its checksum filled in."""
     return msgspec.structs.replace(invitation, check=Hex32(_check(invitation)))
 
 
 def to_json(invitation: Invitation) -> bytes:
-    """The file form."""
+    """Encode an invitation as JSON."""
     return msgspec.json.format(encode_json(invitation), indent=2) + b"\n"
 
 
 def genesis_value(genesis: Genesis) -> dict[str, Any]:
-    """A genesis as a member of an invitation."""
+    """Convert a genesis document to the JSON value stored in an invitation."""
     value: dict[str, Any] = msgspec.json.decode(genesis_to_json(genesis))
     return value
 
 
 def read_invitation(path: Path, now_ms: int | None = None) -> Invitation:
-    """An invitation from its file, checked. Raises Refused `config.*` (the file), `invitation.damaged`,
-    `invitation.over`, `codec.newer_version`, `rules.missing`, `cli.bad_value` (another file of ours)."""
+    """Read and validate an invitation file.
+
+    Raises Refused `config.*`, `invitation.damaged`, `invitation.over`, `codec.newer_version`, `rules.missing`, or
+    `cli.bad_value` for another Consilium file type.
+    """
     raw = read_edited(path, INVITATION_BYTES_MAX)
     if (other := _other_format(raw)) is not None:
         raise Refused("cli.bad_value", f"{path}: expected an invitation, and this is a {other}")
@@ -116,7 +121,7 @@ def read_invitation(path: Path, now_ms: int | None = None) -> Invitation:
 
 
 def _other_format(raw: bytes) -> str | None:
-    """What else of ours a file is, such as `consilium-card/1`."""
+    """Return the file's format if it is another Consilium type, such as `consilium-card/1`."""
     try:
         known = msgspec.json.decode(raw, type=_Formatted).format
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

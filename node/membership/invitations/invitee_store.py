@@ -1,6 +1,6 @@
-"""The visitors' book: which invitations a node gave out, and who came with them. One small file each, in its folder.
+"""Store the invitations that a node has issued, and their invitees' cards, as one file each.
 
-The command that invites writes them, and the running node finds them; who changes one holds the folder meanwhile.
+The invite command writes the files and the running node reads them. Writers lock the folder.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from consilium.runtime.clock import wall_ms
 
 FOLDER: Final = "invitations"
 OPEN_MAX: Final = 16
-"""Invitations of a node that nobody has finished, at a time."""
+"""The limit of open invitations per node."""
 VISITOR_BYTES_MAX: Final = 32 * 1024
 KEPT_MS: Final = ballot.PROPOSAL_LIFETIME_MS + ballot.CANDIDATE_LIFETIME_MS
-"""So long after its end, what came of an invitation is seen to."""
+"""How long after expiry a used invitation is still tracked."""
 
 Ending = Literal["", "taken back", "refused", "joined"]
 
 
 class Arrival(msgspec.Struct, frozen=True):
-    """What a newcomer hands in: its card, and its key's signature over `ballot.admission_digest`."""
+    """An invitee's submission: its card and its signature over `ballot.admission_digest`."""
 
     card: FoundingCard
     proof: Hex64
 
 
 class Visitor(msgspec.Struct, frozen=True):
-    """An invitation that was given out; `key` is the public half of its key. With an `ending`, nothing follows."""
+    """An issued invitation. `key` is its public one-time key. It is closed once `ending` is set."""
 
     key: Hex32
     name: Name
@@ -51,7 +51,7 @@ class Visitor(msgspec.Struct, frozen=True):
     ending: Ending = ""
 
     def admission(self) -> ballot.AdmitInstitution | None:
-        """What the institutions vote on, once there is a card."""
+        """Return the admission proposal, or None if no card has arrived."""
         if self.arrival is None:
             return None
         card = self.arrival.card
@@ -65,20 +65,20 @@ class Visitor(msgspec.Struct, frozen=True):
 
 
 class VisitorsBook:
-    """The files of a node's folder. Everything here blocks."""
+    """The invitation files in a node's folder. All methods block."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder / FOLDER
 
     def changed_ns(self) -> int:
-        """When a file came, went or was written last; 0 where there never was one."""
+        """Return the folder's last modification time, or 0 if it does not exist."""
         try:
             return self.folder.stat().st_mtime_ns
         except FileNotFoundError:
             return 0
 
     def visitors(self) -> list[Visitor]:
-        """All, in the order of their ends. One that cannot be read is passed over: it lets nobody in."""
+        """Return all invitations in order of expiry. Unreadable files are skipped, so they grant no access."""
         found = []
         for name in files.names_in(self.folder):
             if name.endswith(".json") and not name.startswith("."):
@@ -89,8 +89,10 @@ class VisitorsBook:
         return sorted(found, key=lambda one: (one.ends_ms, one.key))
 
     def invite(self, visitor: Visitor) -> None:
-        """Write down another. It takes the place of one with the same name that nobody has used. Raises Refused
-        `invitation.too_many`, `cli.unwritable`."""
+        """Store an invitation, replacing any unused one with the same name.
+
+        Raises Refused `invitation.too_many`, `cli.unwritable`.
+        """
         try:
             self.folder.mkdir(mode=0o700, exist_ok=True)
         except OSError as error:
@@ -111,7 +113,7 @@ class VisitorsBook:
             self._write(visitor)
 
     def arrive(self, key: bytes, arrival: Arrival, chain_id: bytes) -> Visitor:
-        """Keep what a newcomer hands in; the same card may come again. Returns the invitation with it.
+        """Store an invitee's submission and return the updated invitation. Resubmitting the same card is idempotent.
 
         Raises Refused `invitation.unknown`, `invitation.over`, `invitation.taken_back`, `invitation.used`,
         `founding.bad_card`.
@@ -135,14 +137,14 @@ class VisitorsBook:
             return known
 
     def end(self, key: bytes, ending: Ending) -> None:
-        """Say what came of an invitation."""
+        """Close an invitation with its outcome."""
         with self._alone():
             for one in self.visitors():
                 if one.key == key and not one.ending:
                     self._write(msgspec.structs.replace(one, ending=ending))
 
     def take_back(self, wanted: str) -> list[Visitor]:
-        """End those with this name, or whose key begins so. Raises Refused `invitation.unknown`."""
+        """Revoke the invitations with this name or key prefix. Raises Refused `invitation.unknown`."""
         found = [
             one
             for one in self.visitors()
@@ -176,7 +178,7 @@ class VisitorsBook:
 
 
 def _keys(arrival: Arrival) -> tuple[bytes, ...]:
-    """Who it is: the address may change."""
+    """Return the keys that identify an invitee. Its address may change."""
     card = arrival.card
     return card.node_key, card.key, card.encryption_key, card.author_point
 

@@ -1,4 +1,4 @@
-"""Giving out an invitation: what the inviting node's folder knows, and a key that is made for this one."""
+"""Issue an invitation from the inviting node's configuration and a new one-time key."""
 
 from __future__ import annotations
 
@@ -41,8 +41,7 @@ def issue(
     rules: Mapping[str, int],
     address: str | None = None,
 ) -> Invitation:
-    """Make an invitation, and write it into the node's visitors' book first: no file is out that it does not know.
-    `rules` are those of `rules_of`.
+    """Create an invitation, and register it with the node before returning it. `rules` comes from `rules_of`.
 
     Raises Refused `founding.bad_address`, `config.*`, `invitation.too_many`.
     """
@@ -76,7 +75,7 @@ def issue(
 
 
 def _address(config: Config) -> str:
-    """Where the node's card says that it is. On one machine, nodes move to other ports when theirs are taken."""
+    """Return the node's address from its card. A local node uses its configured port, which may have changed."""
     path = config.folder / CARD_FILE
     if not path.exists():
         raise Refused("founding.bad_address", f"there is no {path}: give --address")
@@ -86,19 +85,19 @@ def _address(config: Config) -> str:
 
 
 async def rules_of(config: Config) -> dict[str, int]:
-    """What the network runs, by name, as the node says; nothing where it does not answer."""
+    """Return the network's active contract versions, or an empty mapping if the node does not respond."""
     status = await _status(config)
     return {str(name): int(version) for name, version in status.get("rules", {}).get("in_force", {}).items()}
 
 
 async def proposals_of(config: Config) -> dict[str, str]:
-    """What the node has proposed for those whom it invited, by their names; nothing where it does not answer."""
+    """Return the node's proposal ids by invitee name, or an empty mapping if it does not respond."""
     invited = (await _status(config)).get("invitations", [])
     return {str(one["name"]): str(one.get("proposal", "")) for one in invited}
 
 
 async def taken_up(config: Config, name: str) -> bool:
-    """Whether the running node knows an invitation that was just made: until then it lets nobody in with it."""
+    """Return whether the running node has loaded a new invitation. Until then, the invitation cannot be used."""
     return name in await LOCAL_WAIT.poll(lambda: proposals_of(config), lambda known: name in known)
 
 

@@ -1,8 +1,8 @@
-"""The newcomer's part: a folder from an invitation, and its card handed in at the inviting node.
+"""The invitee's side: create a node folder from an invitation, and submit its card to the inviting node.
 
-Every step leaves either nothing or something whole, under a name that tells which, so that the same command goes on
-wherever the one before it ended. Keys come first, and are made once; the stores come before the genesis, which says
-that a folder has joined; what was handed in twice is the same card.
+Each step is atomic, so rerunning the command resumes after an interruption. Keys are generated first and only once.
+The stores are created before the genesis file, which marks the folder as joined. A resubmission sends the same
+card.
 """
 
 from __future__ import annotations
@@ -42,17 +42,17 @@ from consilium.runtime import files
 
 PASSPHRASE_BYTES: Final = 32
 MAKING: Final = ".making"
-"""Keys on their way: without them all, nobody has seen any of them."""
+"""The staging folder for keys being generated. None has been used, so it is safe to delete."""
 MADE: Final = ".made"
-"""The same when they are whole: they move to their places, the card last."""
+"""The staging folder once it is complete. Its files are then moved into place, the card last."""
 KEPT_FILE: Final = "joining.invite"
-"""The invitation, in the newcomer's folder, until the network has decided."""
+"""The copy of the invitation that stays in the node folder until the network has decided."""
 FIRST_GENESIS: Final = ".genesis.json"
 STORES: Final = "founding"
 ANSWER_BYTES_MAX: Final = 64 * 1024
 
 After = Callable[[str], None]
-"""Hears which step is done."""
+"""A callback that receives the name of each completed step."""
 
 
 def prepare(
@@ -63,10 +63,10 @@ def prepare(
     after: After = lambda step: None,
     environment: Mapping[str, str] = os.environ,
 ) -> Config:
-    """Make the newcomer's folder, or go on with one that is half made. `passphrase` is the wallet's, and the file where
-    the node finds it; None: one is made.
+    """Create the invitee's node folder, or resume a partly created one.
 
-    Raises Refused `founding.folder_taken`, `founding.already_joined`, `founding.bad_address`, `store.*`, `config.*`.
+    `passphrase` is the wallet's passphrase and its file name; if it is None, one is generated. Raises Refused
+    `founding.folder_taken`, `founding.already_joined`, `founding.bad_address`, `store.*`, `config.*`.
     """
     ceremony.check_address(place.address)
     _refuse_founder(folder)
@@ -88,10 +88,10 @@ def prepare(
 
 @contextmanager
 def as_before_if_refused(folder: Path) -> Iterator[None]:
-    """Who names the wrong folder or the wrong invitation has changed nothing: a node may run there."""
+    """Restore an existing node's files if joining fails, so that a wrong folder or invitation changes nothing."""
     files_of_it = [folder / name for name in (CARD_FILE, CONFIG_FILE, KEPT_FILE)]
     if not files_of_it[0].exists():
-        yield  # what is made stays, for the next time
+        yield  # In a new folder, keep the partial work for the next attempt.
         return
     before = [(path, path.read_bytes() if path.exists() else None) for path in files_of_it]
     try:
@@ -106,7 +106,7 @@ def as_before_if_refused(folder: Path) -> Iterator[None]:
 
 
 def renew_card(config: Config, wallet: Wallet, address: str) -> FoundingCard:
-    """The folder's card, signed anew where the node is to be reached at another address than it says."""
+    """Return the folder's card, re-signed if the node's address has changed."""
     path = config.folder / CARD_FILE
     card = ceremony.read_card(path)
     if card.address != address:
@@ -116,15 +116,15 @@ def renew_card(config: Config, wallet: Wallet, address: str) -> FoundingCard:
 
 
 def arrival_of(card: FoundingCard, wallet: Wallet, invitation: Invitation) -> Arrival:
-    """What a newcomer hands in."""
+    """Build the invitee's submission."""
     admitted = admission(invitation.document().chain_id, wallet, invitation.roles)
     return Arrival(card, Hex64(admitted.proof))
 
 
 async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
-    """Hand the card in at the inviting node, and hear how far it is. Can be done again, to hear more.
+    """Submit the card to the inviting node and return the progress. Call it again to poll.
 
-    Raises Refused `invitation.no_answer` where the node was not reached, and what it refused.
+    Raises Refused `invitation.no_answer` if the node is unreachable, or the error that the node returns.
     """
     host = invitation.inviting
     chain_id, address = invitation.document().chain_id, Address(host.host, host.port)
@@ -133,7 +133,9 @@ async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
         answer = decode_json(raw[:ANSWER_BYTES_MAX], Answer)
     except NotReceived as refused:
         if str(refused) == SHUT_OUT:
-            raise Refused("invitation.unknown", f"{host.name or host.address} hangs up") from None
+            raise Refused(
+                "invitation.unknown", f"{host.name or host.address} closed the connection"
+            ) from None
         told = f"another node answers at {host.address}" if str(refused) == OTHER_NODE else str(refused)
         raise Refused("invitation.no_answer", f"{host.name}, {host.address}: {told}") from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -179,7 +181,7 @@ def _make_keys(
 
 
 def _make_stores(config: Config, after: After) -> None:
-    """Make them beside their places. What is whole there is put in them as from a backup, by whoever comes next."""
+    """Create the stores in a staging folder, then install them like a restored backup."""
     if not {*files.names_in(config.data_dir)} & {*FOLDERS, RESTORED_FOLDER}:
         fresh = config.data_dir / STORES
         shutil.rmtree(fresh, ignore_errors=True)

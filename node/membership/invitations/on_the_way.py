@@ -1,5 +1,6 @@
-"""A newcomer's node hands its card in by itself where the command that made its folder could not, asks how far it is,
-and says so in its log and status, until the network has decided.
+"""Submit a joining node's card in the background, and report its progress until the network has decided.
+
+This covers the case in which the join command could not reach the inviting node.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ from consilium.runtime.files import Mark, mark
 
 ASK_EVERY_S: Final = 10.0
 LATER: Final = ("invitation.no_answer", "invitation.unknown")
-"""The inviting node may be back later; one that has just started knows its invitations a moment later."""
+"""The errors to retry. The inviting node may be down, or may not have loaded its invitations yet."""
 
 _log = structlog.get_logger("consilium.inviting")
 
 
 class OnTheWay:
-    """See the module. `run` is a task of the node."""
+    """A background task that submits the node's card and polls for its admission."""
 
     def __init__(self, config: Config, wallet: Wallet | None, every_s: float = ASK_EVERY_S) -> None:
         self._folder = config.folder
@@ -37,30 +38,30 @@ class OnTheWay:
         self._said = ""
         self._is_open = False
         self._through: Mark | None = None
-        """The invitation that is of no more use: another one may come."""
+        """Identifies an invitation file that failed permanently. It may be replaced with a new one."""
 
     def status(self) -> str:
-        """How far it is, in words; empty where no invitation is being used."""
+        """Return a progress message, or an empty string if no invitation is in use."""
         return self._said
 
     def open(self) -> str:
-        """The same while the network has not decided; else empty."""
+        """Return the progress message while admission is pending, and otherwise an empty string."""
         return self._said if self._is_open else ""
 
     async def run(self) -> None:
-        """Ask again and again, until cancelled."""
+        """Poll until cancelled."""
         while True:
             if self._wallet is not None:
                 await self.ask(self._wallet)
             await asyncio.sleep(self._every_s)
 
     async def ask(self, wallet: Wallet) -> None:
-        """Hand the card in with the invitation that lies in the folder, if there is one."""
+        """Submit the card using the folder's invitation, if there is one."""
         kept = self._folder / KEPT_FILE
         try:
             found = await asyncio.to_thread(mark, kept)
         except FileNotFoundError:
-            self._is_open = False  # the command that was typed again heard the end
+            self._is_open = False  # A rerun of the join command has already seen the outcome.
             return
         if found == self._through:
             return

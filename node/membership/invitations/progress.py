@@ -1,6 +1,6 @@
-"""How far a newcomer is on its way into the network, read from the ledger, and what its host is to propose next.
+"""Derive an invitee's admission progress from the ledger, and the next proposal to submit.
 
-Proposals have ids that follow from the invitation's key: whoever proposes again after a crash makes no second one.
+Proposal ids derive from the invitation's key, so proposing again after a crash is idempotent.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from consilium.ledger.validators import VALIDATORS_MAX, ValidatorSet
 from consilium.node.membership.invitations.invitee_store import Visitor
 
 ONE_VOTE_FROM: Final = 4
-"""The version of the shared rules from which on one vote admits an institution and its validator."""
+"""The first protocol version in which one vote admits both an institution and its validator."""
 
 _PROPOSAL: Final = Tag("consilium/invitation-proposal/1")
 
@@ -32,8 +32,10 @@ Stage = Literal["invited", "proposing", "voting", "refused", "admitted", "candid
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """What a newcomer is told. While the others vote, `waiting` names who has not approved `proposal`; `detail` says
-    what hinders, where something does."""
+    """An invitee's admission progress.
+
+    During the vote, `waiting` names the members that have not approved `proposal`. `detail` describes any obstacle.
+    """
 
     stage: Stage
     waiting: Annotated[list[str], msgspec.Meta(max_length=VALIDATORS_MAX)] = []
@@ -43,23 +45,23 @@ class Progress(msgspec.Struct, frozen=True):
 
     @property
     def is_over(self) -> bool:
-        """Whether nothing more is to be done by the inviting node."""
+        """Whether the inviting node has nothing more to do."""
         return self.stage in ("refused", "admitted", "validator")
 
 
 @dataclass(frozen=True, slots=True)
 class Ledger:
-    """What it takes to know: the state of the newest block, with its time, and the validators that vote now."""
+    """The ledger data that determines progress: the newest state, its block time, and the current validators."""
 
     state: StateReader
     tip_ms: int
     validators: ValidatorSet
     names: Mapping[bytes, str]
-    """What nodes are called, by their keys."""
+    """Node names by key."""
 
 
 def progress(visitor: Visitor, ledger: Ledger) -> tuple[Progress, Operation | None]:
-    """How far a newcomer is, and what is to be proposed for it now, if anything."""
+    """Return an invitee's progress, and the operation to submit next, if any."""
     admission = visitor.admission()
     if visitor.arrival is None or admission is None:
         return Progress("invited"), None
@@ -97,7 +99,7 @@ def progress(visitor: Visitor, ledger: Ledger) -> tuple[Progress, Operation | No
 
 
 def words(told: Progress) -> str:
-    """How far a newcomer is, for people."""
+    """Format an invitee's progress for display."""
     if told.stage == "voting":
         votes = "1 more vote" if told.needed == 1 else f"{told.needed} more votes"
         return f"waits for {votes}, of {', '.join(told.waiting)}"
@@ -114,7 +116,7 @@ def words(told: Progress) -> str:
 
 
 def proposal_id(visitor: Visitor, what: str) -> bytes:
-    """The id (16 bytes) of what is proposed for an invitation."""
+    """Derive the 16-byte id of an invitation's proposal."""
     return _PROPOSAL.digest(bytes(visitor.key) + what.encode())[:16]
 
 

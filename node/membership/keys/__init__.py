@@ -1,1 +1,1 @@
-"""Keys that change while a node runs, and what ends by itself."""
+"""Key rotation on a running node, and expiry warnings."""

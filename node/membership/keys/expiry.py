@@ -1,9 +1,8 @@
-"""What ends by itself and is missed then: the one list behind status, metrics and doctor.
+"""Track expiring certificates, credentials and governance deadlines, for the status, metrics and doctor.
 
-Somebody has to act before it ends: an authority signs a certificate again, an issuer a licence, an institution votes.
-So it is told AHEAD_MS before, or when only a quarter of its life is left, whichever is later: what lives for a week
-would else be told of from its first day. Sessions and logins are not here: they last half a day at most, and the next
-login makes another.
+Each needs action before it expires. A warning starts AHEAD_MS before expiry or at the last quarter of its lifetime,
+whichever is later, so that short-lived items do not warn from their first day. Sessions and logins are excluded,
+because they last at most half a day and are renewed at the next login.
 """
 
 from __future__ import annotations
@@ -35,15 +34,17 @@ LIFE_PARTS: Final = 4
 CHAIN_BYTES_MAX: Final = 256 * 1024
 LOOK_EVERY_S: Final = 60.0
 SEARCH_EVERY_S: Final = 3_600.0
-"""Credentials are found by reading the whole state."""
+"""The interval between credential searches, which scan the whole state."""
 TOLD_MAX: Final = 32
 CERTIFICATE: Final = "certificate"
 
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """Something that ends, from `begins_ms` to `ends_ms` (milliseconds since 1970). `name` tells it from others of its
-    kind, and `detail` says what it is."""
+    """An item that is valid from `begins_ms` to `ends_ms` (Unix time).
+
+    `name` identifies it within its kind, and `detail` describes it.
+    """
 
     what: str
     name: str
@@ -52,17 +53,17 @@ class Ending:
     ends_ms: int
 
     def is_near(self, now_ms: int) -> bool:
-        """Whether it is time to say so."""
+        """Return whether the item is close enough to expiry for a warning."""
         return self.ends_ms - now_ms <= min(AHEAD_MS, (self.ends_ms - self.begins_ms) // LIFE_PARTS)
 
     def words(self, now_ms: int) -> str:
-        """For people."""
+        """Format the expiry for display."""
         at = datetime.datetime.fromtimestamp(self.ends_ms / 1000, datetime.UTC)
         return f"{self.detail} {'ended' if self.ends_ms <= now_ms else 'ends'} at {at:%Y-%m-%d %H:%M} UTC"
 
 
 def certificates(config: Config) -> Iterator[Ending]:
-    """Those that the node and its FHIR endpoint show, as far as they can be read."""
+    """Yield the expiry of each readable TLS certificate of the node and its FHIR endpoint."""
     for name, chain in (("rpc", config.rpc.tls_certificate), ("gateway", config.gateway.tls_certificate)):
         if chain:
             path = config.folder / chain
@@ -73,7 +74,7 @@ def certificates(config: Config) -> Iterator[Ending]:
 
 
 def of_certificate(section: str, path: Path, chain: Sequence[x509.Certificate]) -> Ending:
-    """Of a chain, its own certificate comes first. Old roots that lie behind are nobody's concern."""
+    """Return the expiry of a chain's leaf certificate. The rest of the chain is ignored."""
     own = chain[0]
     begins_ms, ends_ms = (
         int(at.timestamp() * 1000) for at in (own.not_valid_before_utc, own.not_valid_after_utc)
@@ -109,7 +110,10 @@ def of_governance(
 
 
 async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[Ending]:
-    """Of the institution and its staff, the last one of each kind and holder. Searches the whole state."""
+    """Return the latest credential of each kind and holder for the institution and its staff.
+
+    Scans the whole state.
+    """
     found = await search(chain, lambda rows: _credentials_in(rows, chain.state, institution, tip_ms))
     return list(dict(sorted(found, key=lambda one: one[1].ends_ms)).values())
 
@@ -117,7 +121,7 @@ async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> 
 def _credentials_in(
     rows: Iterator[Row], state: StateReader, institution: bytes, tip_ms: int
 ) -> Iterator[tuple[tuple[bytes, str, bytes | None], Ending]]:
-    """Each after its subject, kind and holder."""
+    """Yield each relevant credential, keyed by subject, kind and holder."""
     for _, key, value in rows:
         if key[:1] != keys.CREDENTIAL:
             continue
@@ -126,14 +130,14 @@ def _credentials_in(
         if subject is None or institution not in (one.subject, subject.sponsor) or one.revoked_ms is not None:
             continue
         if subject.status != "active" or one.not_after + AHEAD_MS < tip_ms:
-            continue  # nobody misses it
+            continue  # The subject is inactive, or the credential expired long ago.
         detail = f"{one.kind} {key[1:].hex()} of {subject.kind} {one.subject.hex()}"
         found = Ending("credential", key[1:].hex(), detail, one.issued_ms, one.not_after)
         yield (one.subject, one.kind, one.holder), found
 
 
 class EndingWatch:
-    """Keeps the list for a running node. `institution` is None where it has no wallet."""
+    """Maintains the expiry list of a running node. `institution` is None if it has no wallet."""
 
     def __init__(
         self,
@@ -149,16 +153,18 @@ class EndingWatch:
         self._institution = institution
         self._wall_ms = wall_ms
         self._credentials: list[Ending] | None = None
-        """None until the first search is through."""
+        """None until the first search completes."""
         self._searching = institution is not None
         self._found = asyncio.Event()
         self._known: list[tuple[Ending, int]] = []
-        """Each with the time now by the clock that it goes by."""
+        """Each item with the current time of the clock that applies to it."""
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`: `soon`, what ends before long, the first one first; `note` says it in a line.
-        While `searching`, no credential is among them yet."""
-        searching = self._searching  # read before the list, which a thread makes anew
+        """Return the items that expire `soon`, earliest first, and a one-line `note`, for `NodeApi.status`.
+
+        Credentials are absent while `searching` is true.
+        """
+        searching = self._searching  # Read this before the list, which a thread replaces.
         near = [(one, now_ms) for one, now_ms in self._known if one.is_near(now_ms)]
         told = [
             {"what": one.what, "name": one.name, "reason": one.words(now_ms), "ends_ms": one.ends_ms}
@@ -169,18 +175,18 @@ class EndingWatch:
 
     @property
     def soon(self) -> int:
-        """How many end before long."""
+        """The number of items that expire soon."""
         return sum(1 for one, now_ms in self._known if one.is_near(now_ms))
 
     def left_s(self) -> dict[str, float]:
-        """For metrics: how long the first of each kind has yet."""
+        """Return the seconds until the first expiry of each kind, for metrics."""
         found: dict[str, float] = {}
         for one, now_ms in self._known:
             found.setdefault(one.what, (one.ends_ms - now_ms) / 1000)
         return found
 
     async def run(self) -> None:
-        """Look for ever. The search of a large state takes many minutes, and nothing else waits for it."""
+        """Refresh the list until cancelled. The credential search can take many minutes, so it runs separately."""
         async with asyncio.TaskGroup() as group:
             if self._institution is not None:
                 group.create_task(self._search(self._institution))
@@ -198,7 +204,7 @@ class EndingWatch:
             await asyncio.sleep(SEARCH_EVERY_S)
 
     def look(self) -> None:
-        """Make the list anew, with the credentials that were found last. Blocks for disk."""
+        """Rebuild the list using the last credential search. Blocks on disk I/O."""
         found = self._credentials
         known = [(one, self._wall_ms()) for one in certificates(self._config())]
         if self._institution is not None:

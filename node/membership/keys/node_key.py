@@ -1,12 +1,12 @@
-"""A node goes over to another key: the one that lies beside its own, once the ledger has put it in the place of that.
+"""Switch a node to its pending key once the ledger has replaced the old one.
 
-Its old key votes no more from the height on that the ledger names. From then on the node begins anew on the same
-stores, in the same process. A promise belongs to a key: the old one's is put aside, and the new key gets one that says
-what is true: nothing was said yet, at the height from which on it votes. Should the key have spoken elsewhere, from a
-copy of this folder, the others show it at the start, as ever (docs/internals/consensus.md, "Restart").
+From the height that the ledger specifies, the old key no longer votes, and the node restarts in the same process on
+the same stores. A vote log belongs to one key, so the old log is set aside and the new key gets an empty one at its
+first height. If a copy of this folder has voted with the key, the restart check detects that
+(docs/internals/consensus.md, "Restart").
 
-A note beside the promise that was put aside is the sign that this is under way. Whoever finds it finishes what was
-begun. It goes before the node votes with the new key: found later, it would have those votes forgotten.
+A marker file in the old log's folder shows that a switch is in progress, so that it can be resumed. It is removed
+before the node votes with the new key, because resuming later would discard those votes.
 """
 
 from __future__ import annotations
@@ -43,25 +43,25 @@ from consilium.storage.promise import PromiseStore
 
 LEFT_FOLDER: Final = f"{PROMISE_FOLDER}.left"
 NOTE_FILE: Final = "replaced"
-"""In it: from which height on the new key votes, and that key."""
+"""The marker file, which holds the new key and the height from which it votes."""
 NOTE_BYTES_MAX: Final = 128
 
 _log = structlog.get_logger("consilium.node")
 
 
 def coming_path(config: Config) -> Path:
-    """Where the key lies that is to take the node's place."""
+    """Return the path of the node's pending key."""
     return config.key_path.with_name(f"{config.key_path.name}.next")
 
 
 def coming_key(config: Config) -> SigningKey:
-    """That key; made where there is none yet. Raises Refused `config.*`."""
+    """Return the pending key, creating it if necessary. Raises Refused `config.*`."""
     path = coming_path(config)
     return load_node_key(path) if path.exists() else create_node_key(path)
 
 
 def begin(config: Config, height: int) -> None:
-    """Go over to the coming key, which votes from a height on. The node's stores are closed."""
+    """Switch to the pending key, which votes from `height`. The node's stores must be closed."""
     promise = config.data_dir / PROMISE_FOLDER
     if coming_path(config).exists():
         key = load_node_key(coming_path(config)).public
@@ -72,7 +72,7 @@ def begin(config: Config, height: int) -> None:
 
 
 def finish(config: Config) -> None:
-    """Finish what `begin` began, however far it came. Raises Refused `config.*`, `store.*`."""
+    """Complete an interrupted key switch, if there is one. Raises Refused `config.*`, `store.*`."""
     left = config.data_dir / LEFT_FOLDER
     if not (left / NOTE_FILE).exists():
         shutil.rmtree(left, ignore_errors=True)
@@ -81,7 +81,7 @@ def finish(config: Config) -> None:
     coming = coming_path(config)
     if (
         coming.exists() and load_node_key(coming).public.hex() == key
-    ):  # else it is in its place, and this a later one
+    ):  # Otherwise the key is already installed, and this file is a later one.
         coming.replace(config.key_path)
         sync_folder(config.key_path.parent)
     promise = config.data_dir / PROMISE_FOLDER
@@ -100,7 +100,10 @@ def finish(config: Config) -> None:
 
 
 class KeyWatch:
-    """Looks whether the node's key was replaced. `run` ends once the node is to begin anew with the coming one."""
+    """Watches for the ledger to replace the node's key.
+
+    `run` returns when the node must restart with the pending key.
+    """
 
     def __init__(self, config: Config, key: bytes, executor: Executor) -> None:
         self._config = config
@@ -108,19 +111,19 @@ class KeyWatch:
         self._executor = executor
         self._wake = asyncio.Event()
         self.due_height: int | None = None
-        """From which height on the coming key votes, once the node is to go over to it."""
+        """The height from which the pending key votes, set once the switch is due."""
         self._problem = ""
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`: `problem` where another key has this node's place, and is not here."""
+        """Return a `problem` for `NodeApi.status` if this node's key was replaced by one that it does not have."""
         return {"problem": self._problem} if self._problem else {}
 
     def members_changed(self) -> None:
-        """The validators may be others."""
+        """Wake the task after a possible validator set change."""
         self._wake.set()
 
     async def run(self) -> None:
-        """Wait until the key's time is over."""
+        """Wait until the node's key has been replaced."""
         while (height := await asyncio.to_thread(self._look)) is None:
             await self._wake.wait()
             self._wake.clear()
@@ -137,13 +140,13 @@ class KeyWatch:
         if path.exists() and load_node_key(path).public == newest:
             return retired.height
         self._problem = (
-            f"the validator has another key by now, {newest.hex()}: put its file in the place of this"
+            f"the validator has another key now, {newest.hex()}: replace this node's key file with that "
+            "key's file"
         )
         return None
 
     def _note_others(self) -> None:
-        """Put the keys with which other validators vote by now into the file of peers: this node's next start, and
-        whoever else reads the file, look for them."""
+        """Update the peers file with other validators' rotated keys, for the next start and for other readers."""
         path, state = self._config.peers_path, self._executor.store.state
         voting = self._executor.context.validators
         with contextlib.suppress(OSError, Refused), alone(path.parent):

@@ -1,7 +1,7 @@
-"""Replaces the key with which an institution signs, and that of its node, while the node runs.
+"""Rotate an institution's signing key or node key while the node runs.
 
-Whoever stops half-way begins again, and goes on where the wallet's file says: the new key is kept there before the
-ledger knows it, and the old one is revoked only after all who sign with the wallet have taken the new one.
+An interrupted rotation resumes from the wallet file. The new key is saved before the ledger learns it, and the old
+key is revoked only after every user of the wallet has switched.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from consilium.runtime.retry import Retry
 TAKEN_WITHIN_S: Final = 30.0
 ASK_EVERY_S: Final = 0.5
 OTHERS_S: Final = 2 * LOOK_EVERY_S
-"""The FHIR endpoint looks at the wallet too, and tells nobody that it has."""
+"""The wait for the FHIR endpoint, which also reloads the wallet but does not report when it has."""
 
 Save = Callable[[Wallet, Wallet], Wallet]
-"""Writes what the second has otherwise than the first, and returns what the file has then."""
+"""Saves the differences between two wallet versions, and returns the file's resulting contents."""
 
 
 async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) -> tuple[bytes, bytes]:
-    """Give the session's identity another signing key in place of its wallet's. Returns the old and the new public key.
+    """Rotate the signing key of the session's identity. Return the old and new public keys.
 
-    Raises Refused `identity.*`, `wallet.*`, and `wallet.not_taken` where the node goes on with the old one.
+    Raises Refused `identity.*`, `wallet.*`, or `wallet.not_taken` if the node keeps using the old key.
     """
 
     async def step(signing: Signing) -> None:
@@ -54,7 +54,7 @@ async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) 
         await step(known)
     old = known.former or b""
     if not await _until(lambda: _is_taken(session, wallet.signing)):
-        raise Refused("wallet.not_taken", f"after {TAKEN_WITHIN_S:g} s; the old key still speaks")
+        raise Refused("wallet.not_taken", f"after {TAKEN_WITHIN_S:g} s; the old key is still valid")
     await asyncio.sleep(OTHERS_S)
     entry = await key_entry(session.rpc, old)
     if entry is not None and entry.revoked_ms is None:
@@ -64,15 +64,15 @@ async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) 
 
 
 async def _is_taken(session: Session, key: SigningKey) -> bool:
-    """Whether the node signs with it, or keeps no wallet."""
+    """Return whether the node signs with this key or has no wallet."""
     said: dict[str, str] = (await session.rpc.status()).get("wallet") or {}
     return said.get("key", key.public.hex()) == key.public.hex()
 
 
 async def replace_node_key(session: Session, old: SigningKey, new: SigningKey) -> None:
-    """Put a new key in the place of a validator's, and wait until its node has gone over to it.
+    """Replace a validator's key, and wait until its node has switched.
 
-    Raises Refused `governance.*`, and `node.key_not_taken` where it does not go over.
+    Raises Refused `governance.*`, or `node.key_not_taken` if the node does not switch.
     """
     if await session.state(REPLACED, new.public) is None:
         digest = replacement_digest(
@@ -89,7 +89,7 @@ async def replace_node_key(session: Session, old: SigningKey, new: SigningKey) -
     async def has_gone_over() -> bool:
         try:
             return bool((await session.rpc.status())["node_id"] == new.public.hex())
-        except Refused:  # it begins anew
+        except Refused:  # The node is restarting.
             return False
 
     if not await _until(has_gone_over):
@@ -97,7 +97,7 @@ async def replace_node_key(session: Session, old: SigningKey, new: SigningKey) -
 
 
 async def _until(holds: Callable[[], Awaitable[bool]]) -> bool:
-    """Whether it held within TAKEN_WITHIN_S."""
+    """Poll a condition, and return whether it held within TAKEN_WITHIN_S."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(TAKEN_WITHIN_S):
             return await Retry(first_s=ASK_EVERY_S).poll(holds)
