@@ -1,1 +1,1 @@
-"""How nodes talk: frames, mutual TLS, peers, the mesh."""
+"""The peer-to-peer transport: framing, mutual TLS, peers and the mesh."""

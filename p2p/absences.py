@@ -1,6 +1,6 @@
-"""What the log says of peers that are away: once that they are, then seldom, and once that they are back.
+"""Log peer outages: once at the start, occasionally while they last, and once on recovery.
 
-One that comes and goes all the time is told of seldom too.
+Logging for a flapping peer is rate-limited too.
 """
 
 from __future__ import annotations
@@ -17,30 +17,30 @@ GONE: Final = "p2p.link_ended"
 BACK: Final = "p2p.peer_back"
 DIAL_FAILED: Final = "p2p.dial_failed"
 RETURNS_AT_ONCE: Final = 10
-"""So many in a row are told each: the log's last word of a peer is to be true as long as that is possible."""
+"""The burst of recoveries that are all logged, so that a peer's last log line stays accurate as long as possible."""
 
 _log = structlog.get_logger("consilium.p2p")
 
 
 class Absences:
-    """See the module. Peers are named by their keys."""
+    """Logs outages and recoveries of peers, which are identified by key."""
 
     def __init__(self, clock: Callable[[], float] = monotonic_s) -> None:
         self._throttle = LogThrottle(clock=clock)
         self._returns = LogThrottle(RETURNS_AT_ONCE, clock)
         self._away: dict[bytes, list[str]] = {}
-        """What was said of each that is away."""
+        """The events logged for each unreachable peer."""
 
     def unreached(self, event: str, key: bytes, **about: object) -> None:
-        """A peer was dialled in vain; `event` names why."""
+        """Log a failed dial. `event` names the reason."""
         self._say(event, key, "info" if event == DIAL_FAILED else "warning", about)
 
     def gone(self, key: bytes, lane: str, reason: str) -> None:
-        """A peer that was connected is not any more."""
+        """Log that a connected peer disconnected."""
         self._say(GONE, key, "info", {"lane": lane, "reason": reason})
 
     def back(self, key: bytes) -> None:
-        """A peer is connected."""
+        """Log that a peer reconnected."""
         if key not in self._away or (unsaid := self._returns.due(key)) is None:
             return
         for event in self._away.pop(key):
@@ -57,8 +57,10 @@ class Absences:
 
 
 class Unreached(Absences):
-    """For whoever calls once: keeps why the peer was not reached, in place of logging it. `event` is the log's word,
-    with its fields in `said`; empty while nothing hinders."""
+    """Records why a one-off dial failed instead of logging it.
+
+    `event` is the log event, or empty, and `said` holds its fields.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -66,7 +68,7 @@ class Unreached(Absences):
         self.said: dict[str, Any] = {}
 
     def unreached(self, event: str, key: bytes, **about: object) -> None:
-        """As `Absences`."""
+        """Record a failed dial."""
         self.event, self.said = event, about
 
 

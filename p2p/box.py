@@ -1,9 +1,8 @@
-"""The two bounded queues of a lane: what waits to be sent, and what waits to be handled.
+"""The two queues of a peer channel (lane), each bounded in messages and bytes.
 
-Both are bounded in messages and in bytes. A full outbox never makes its caller wait. On the votes lane it
-drops the oldest: votes are repeated by their sender's timers, and a newer one says more. On the bulk lane it
-refuses the newest: who asked for bulk asks again, and the caller is told. A full inbox makes the reader wait,
-and so, through TCP, the peer: nothing that has arrived is dropped.
+A full outbox never blocks. The vote channel drops the oldest message, because votes are resent and newer ones
+supersede them. The bulk channel rejects the newest, because requesters retry. A full inbox blocks the reader and,
+through TCP, the peer, so received messages are never dropped.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from consilium.p2p.metrics import LaneMetrics
 
 
 class Outbox:
-    """Messages for one peer on one lane, in order."""
+    """The ordered queue of outgoing messages for one peer and channel."""
 
     def __init__(
         self, messages_max: int, bytes_max: int, *, drops_oldest: bool, metrics: LaneMetrics
@@ -70,7 +69,7 @@ class Outbox:
         await self._ready.wait()
 
     def nudge(self) -> None:
-        """Wake whoever waits in `ready`, message or not."""
+        """Wake the task that waits in `ready`, even without a message."""
         self._ready.set()
 
     def clear(self) -> None:
@@ -82,7 +81,7 @@ class Outbox:
 
 
 class Inbox:
-    """Messages of one peer on one lane that wait for the handler: one producer, one consumer."""
+    """The single-producer, single-consumer queue of incoming messages for one peer and channel."""
 
     def __init__(self, messages_max: int, bytes_max: int) -> None:
         self._messages_max = messages_max
@@ -101,7 +100,7 @@ class Inbox:
         return len(self._queue)
 
     async def put(self, message: Message) -> None:
-        """Queue a message, as soon as there is space. A message longer than the whole box enters it alone."""
+        """Queue a message once there is space. A message larger than the limit is accepted if the queue is empty."""
         while self._full(len(message.body)):
             self._space.clear()
             await self._space.wait()
@@ -120,7 +119,7 @@ class Inbox:
         return message
 
     def clear(self) -> None:
-        """Drop everything: the peer is to be heard no longer."""
+        """Drop all messages, because the peer is banned or removed."""
         self._queue.clear()
         self._bytes = 0
         self._space.set()

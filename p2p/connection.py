@@ -1,4 +1,4 @@
-"""One websocket, of client or server alike: frames, beats, and an end that does not wait for the peer."""
+"""A client or server WebSocket with binary frames, heartbeats and a non-blocking close."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consilium.ledger.errors import PeerFault
 from consilium.p2p.frame import GARBAGE_WEIGHT
 
 ABOUT_HEADER: Final = "X-Consilium-About"
-"""What a node tells of itself at the upgrade to a websocket, in either direction. Nobody has to say or to read it."""
+"""The optional header in which a node advertises its capabilities during the WebSocket upgrade, in both directions."""
 ABOUT_CHARS_MAX: Final = 900
 
 _LINGER_NOT: Final = struct.pack("ii", 1, 0)
@@ -22,7 +22,9 @@ _ENDINGS: Final = (aiohttp.WSMsgType.CLOSE, aiohttp.WSMsgType.CLOSING, aiohttp.W
 
 
 def heard(about: str) -> str:
-    """What a peer told, as far as it is printable ASCII: it may end in a log or on a terminal."""
+    """Truncate a peer's capability string, or discard it unless it is printable ASCII, because it may be logged or
+    displayed.
+    """
     return about[:ABOUT_CHARS_MAX] if about.isascii() and about.isprintable() else ""
 
 
@@ -44,15 +46,18 @@ class Connection:
     """A websocket whose TLS handshake is done."""
 
     def __init__(self, socket: Socket, about: str = "", release: Callable[[], object] = lambda: None) -> None:
-        """`about` is what the peer told of itself. `release` gives back what aiohttp holds beside the websocket."""
+        """`about` is the peer's capability string. `release` frees aiohttp's resources other than the WebSocket."""
         self._socket = socket
         self._release = release
         self.about: str = heard(about)
-        # asked for now: asyncio's TLS transport cannot say it once it is closed
+        # Get it now, because asyncio's TLS transport cannot return it after closing.
         self._raw = socket.get_extra_info("socket")
 
     async def receive(self) -> bytes | None:
-        """The next frame, or None for a beat. ConnectionError at the end; PeerFault for anything else."""
+        """Return the next frame, or None for a heartbeat.
+
+        Raises ConnectionError on close, and PeerFault for other messages.
+        """
         message = await self._socket.receive()
         if message.type is aiohttp.WSMsgType.BINARY:
             frame: bytes = message.data
@@ -72,17 +77,17 @@ class Connection:
         await self._socket.send_bytes(frame)
 
     async def beat(self) -> None:
-        """Say that this side lives: an unsolicited pong."""
+        """Send a heartbeat, which is an unsolicited pong."""
         await self._socket.pong()
 
     async def close(self) -> None:
-        """End politely: what was sent before arrives. The caller gives the time that this may take."""
+        """Close gracefully after delivering pending data. The caller applies the timeout."""
         await self._socket.close()
 
     def hang_up(self, *, reset: bool) -> None:
-        """End now, without waiting for the peer; whoever reads or writes wakes up.
+        """Close immediately, waking any reader or writer.
 
-        With `reset`, bytes that the peer has not taken are thrown away, by the kernel as well.
+        With `reset`, unsent bytes are discarded, including those in the kernel.
         """
         if self._raw is None:
             return
@@ -91,15 +96,15 @@ class Connection:
                 self._raw.setsockopt(sockets.SOL_SOCKET, sockets.SO_LINGER, _LINGER_NOT)
             self._raw.shutdown(sockets.SHUT_RDWR)
         except OSError:
-            return  # it has ended by itself
+            return  # The socket is already closed.
 
     async def finish(self, timeout_s: float) -> None:
-        """Let aiohttp release what it holds for a connection that was hung up, also where nobody waits for that."""
+        """Release aiohttp's resources for a connection after `hang_up`."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._socket.close()
         except (TimeoutError, OSError, aiohttp.ClientError):
-            return  # it was hung up: there is nobody left to be polite to
+            return  # The connection is already closed.
         finally:
-            # aiohttp does so only for an end that it saw itself, and was given the time to see
+            # aiohttp releases it only after a close that it observed itself.
             self._release()

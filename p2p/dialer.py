@@ -24,12 +24,12 @@ from consilium.p2p.policy import PROTOCOL_VERSION, Address, MeshPolicy
 
 PATH: Final = "/"
 OTHER_NODE: Final = "another node answers there"
-SHUT_OUT: Final = "it hangs up, as on nodes that it does not know"
+SHUT_OUT: Final = "the peer closed the connection, which it does if it does not know this node's key"
 _UPGRADED: Final[ContextVar[aiohttp.ClientResponse | None]] = ContextVar("upgraded", default=None)
 
 
 class Dialer:
-    """An HTTP client that makes websockets to given keys."""
+    """An HTTP client that opens WebSockets to peers with known keys."""
 
     def __init__(
         self,
@@ -39,13 +39,13 @@ class Dialer:
         absences: Absences | None = None,
         traces: Sequence[aiohttp.TraceConfig] = (),
     ) -> None:
-        """`absences` hears why a peer was not reached, `traces` see the requests."""
+        """`absences` receives dial failures, and `traces` observe the requests."""
         self._chain_id = chain_id
         self._policy = policy
         self._headers = {ABOUT_HEADER: about} if about else {}
         self._absences = absences or Absences()
         self.duplicates = 0
-        """How often a peer said that it is connected to this key already."""
+        """The number of times that a peer rejected this node as already connected."""
         tracing = aiohttp.TraceConfig()
         tracing.on_request_redirect.append(_refuse_redirect)
         tracing.on_request_end.append(_note_upgrade)
@@ -68,9 +68,9 @@ class Dialer:
     async def dial(
         self, key: bytes, address: Address, context: ssl.SSLContext, lane: Lane
     ) -> Connection | None:
-        """Connect, compare the key, say hello. None when the peer cannot be reached or did not accept.
+        """Connect, verify the peer's key, and handshake. Return None if the peer is unreachable or declines.
 
-        PeerFault when the node that has this key says what no honest node says.
+        Raises PeerFault if the authenticated peer violates the protocol.
         """
         connection: Connection | None = None
         welcomed = False
@@ -105,7 +105,7 @@ class Dialer:
             headers=self._headers,
             autoping=False,
             compress=0,
-            max_msg_size=FRAME_BYTES_MAX + 1,  # aiohttp refuses what is not shorter
+            max_msg_size=FRAME_BYTES_MAX + 1,  # aiohttp's limit is exclusive.
             decode_text=False,
             timeout=aiohttp.ClientWSTimeout(ws_close=self._policy.close_timeout_s),
         )
@@ -114,7 +114,7 @@ class Dialer:
         await connection.send(hello(self._chain_id, lane))
         raw = await connection.receive()
         if raw is None:
-            raise PeerFault("a beat before the welcome", GARBAGE_WEIGHT)
+            raise PeerFault("the peer sent a heartbeat before its welcome", GARBAGE_WEIGHT)
         answer = read_welcome(raw)
         if answer.verdict == Verdict.ACCEPTED:
             if answer.version != PROTOCOL_VERSION or answer.chain_id != self._chain_id:
@@ -134,8 +134,9 @@ class Dialer:
 
 
 def _reason(error: Exception) -> str:
-    """Why a connection failed, in the system's words: aiohttp's name objects and their addresses in memory. Those of
-    TLS say nothing to whoever does not know that keys are names here."""
+    """Return a readable reason for a failed connection. aiohttp's messages contain object addresses, and TLS errors do
+    not explain key-based identity.
+    """
     if _hung_up(error):
         return SHUT_OUT
     cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
@@ -150,8 +151,10 @@ def _reason(error: Exception) -> str:
 
 
 def _hung_up(error: Exception) -> bool:
-    """Whether the peer ended a connection that stood: which of these errors that gives depends on whether the request
-    was on its way by then."""
+    """Return whether the peer closed an established connection.
+
+    The error type depends on whether the request was in flight.
+    """
     if isinstance(error, aiohttp.ClientConnectorError):
         return False
     return isinstance(error, aiohttp.ServerDisconnectedError | ConnectionError) or (
@@ -160,7 +163,7 @@ def _hung_up(error: Exception) -> bool:
 
 
 async def _note_upgrade(_: object, __: object, ended: aiohttp.TraceRequestEndParams) -> None:
-    """The websocket that aiohttp gives does not show the response to its upgrade; the dialling task awaits this."""
+    """Capture the upgrade response, which aiohttp's WebSocket does not expose. This runs in the dialling task."""
     _UPGRADED.set(ended.response)
 
 

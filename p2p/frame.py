@@ -1,18 +1,16 @@
-"""Messages over frames: sans-IO, no sockets, no clock.
+"""Split messages into frames and reassemble them, without I/O or a clock.
 
-A message is a kind (0 to 255) and a body. It travels as one or more frames of at most FRAME_BYTES_MAX, each
-the binary payload of one websocket message: small frames keep a lane responsive, and large websocket messages
-are slower.
+A message is a kind (0 to 255) and a body. It is sent as frames of at most FRAME_BYTES_MAX, each in one binary WebSocket
+message. Small frames keep a channel responsive, and large WebSocket messages are slower.
 
     frame = kind:u8 | flags:u8 | index:u16be | number:u32be | chunk
 
-`number` counts the messages of a lane since it opened, `index` the chunks of a message; bit 0 of `flags`
-marks the last chunk. There is exactly one way to cut a message: every chunk but the last is full, and the
-last is empty only when the whole body is. So frames cannot come in dribbles, and out-of-place means: anything
-but the one frame that may come next.
+`number` counts a channel's messages, `index` counts a message's chunks, and bit 0 of `flags` marks the last chunk. The
+split is canonical: every chunk but the last is full, and the last is empty only if the body is. A peer therefore cannot
+trickle tiny frames, and any frame other than the expected one is a fault.
 
-A lane carries one message at a time; what is held for a peer is at most one incomplete message per lane, no
-longer than the limit of its kind, and it grows only by bytes that have arrived.
+A channel carries one message at a time. The receiver holds at most one incomplete message per channel, within the limit
+of its kind, and allocates only for bytes that have arrived.
 """
 
 from __future__ import annotations
@@ -28,19 +26,19 @@ FRAME_BYTES_MAX: Final = 64 * 1024
 KIND_MAX: Final = 255
 LAST: Final = 0x01
 GARBAGE_WEIGHT: Final = 30
-"""What a frame that no honest peer sends costs its sender's score: the lane is closed as well."""
+"""The score penalty for a malformed frame, which also closes the channel."""
 
 _HEADER: Final = struct.Struct(">BBHI")
 HEADER_BYTES: Final = _HEADER.size
 CHUNK_BYTES_MAX: Final = FRAME_BYTES_MAX - HEADER_BYTES
 CHUNKS_MAX: Final = 1 << 16
 MESSAGE_BYTES_MAX: Final = CHUNKS_MAX * CHUNK_BYTES_MAX
-"""No kind may have a higher limit: `index` could not count its chunks."""
+"""The highest possible limit of any kind, set by the 16-bit chunk index."""
 _NUMBERS: Final = 1 << 32
 
 
 class Lane(enum.IntEnum):
-    """Each peer is reached over two websockets, so that votes never wait behind bulk."""
+    """A channel to a peer. Each peer has two WebSockets, so that votes never wait behind bulk data."""
 
     VOTES = 0
     BULK = 1
@@ -54,7 +52,7 @@ class Message(NamedTuple):
 
 
 class Chunker:
-    """Cuts messages into frames; one per lane and connection, since messages are numbered."""
+    """Splits messages into frames. Use one per channel and connection, because messages are numbered."""
 
     def __init__(self) -> None:
         self._number = 0
@@ -72,9 +70,7 @@ class Chunker:
 
 
 class Reassembler:
-    """Puts frames together again; one per lane and connection. A PeerFault leaves it unusable: close the
-    lane.
-    """
+    """Reassembles frames for one channel and connection. After a PeerFault it is unusable, so close the channel."""
 
     def __init__(self, limits: Mapping[int, int]) -> None:
         self._limits = limits
@@ -89,9 +85,7 @@ class Reassembler:
         return self._bytes
 
     def feed(self, frame: bytes) -> Message | None:
-        """Take one frame; return the message that it completes. PeerFault when it is not the frame that may
-        come.
-        """
+        """Add a frame, and return the message that it completes, if any. Raises PeerFault for an unexpected frame."""
         if not HEADER_BYTES <= len(frame) <= FRAME_BYTES_MAX:
             raise _garbage(f"a frame of {len(frame)} bytes; allowed are {HEADER_BYTES} to {FRAME_BYTES_MAX}")
         kind, flags, index, number = _HEADER.unpack_from(frame)
@@ -111,7 +105,7 @@ class Reassembler:
             raise _garbage(f"a chunk of {len(chunk)} bytes, not the last and not full")
         if index and not chunk:
             raise _garbage("an empty chunk that ends a message")
-        # a chunk that is not the last promises at least one byte more
+        # A chunk that is not the last implies at least one more byte.
         if self._bytes + len(chunk) + (not last) > limit:
             raise _garbage(f"a message of kind {kind} beyond its limit of {limit} bytes")
         if not last:
@@ -127,7 +121,7 @@ class Reassembler:
 
 
 def check_limits(limits: Mapping[int, int]) -> dict[int, int]:
-    """The host's limits (kind -> bytes of body, at most), copied. ValueError when one cannot be kept."""
+    """Validate and copy the body size limits by message kind. Raises ValueError for an impossible one."""
     for kind, limit in limits.items():
         if not 0 <= kind <= KIND_MAX:
             raise ValueError(f"a kind is 0 to {KIND_MAX}, not {kind}")

@@ -1,8 +1,8 @@
-"""The first frame each way: hello, and welcome.
+"""The application handshake: a hello from the dialler and a welcome in response.
 
-TLS has already said who the two are. Hello says what they are about to speak: the version of this protocol,
-the chain, and the lane. The node that was dialled answers with its own version and chain, and a verdict; only
-after `ACCEPTED` do messages flow. Both are Wire values, each alone in one binary websocket message.
+TLS has already authenticated both sides. The hello states the protocol version, chain and channel. The welcome
+returns the listener's version, chain and verdict, and messages flow only after `ACCEPTED`. Each is a Wire value in
+its own binary WebSocket message.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ VERDICT_MAX: Final = 255
 
 
 class Verdict(enum.IntEnum):
-    """What the dialled node says to a hello."""
+    """The listening node's verdict on a hello."""
 
     ACCEPTED = 0
     WRONG_VERSION = 1
     WRONG_CHAIN = 2
     DUPLICATE = 3
-    """A better connection for this lane exists: see `peer.Peer.adopt`."""
+    """A preferred connection for this channel already exists (see `peer.Peer.adopt`)."""
 
 
 class Hello(codec.Wire, frozen=True):
@@ -58,7 +58,7 @@ def welcome(chain_id: bytes, verdict: Verdict) -> bytes:
 
 
 def read_hello(raw: bytes) -> Hello:
-    """PeerFault when the bytes are no hello. Its version and chain are still to be judged."""
+    """Decode a hello without checking its version or chain. Raises PeerFault if it is malformed."""
     try:
         return codec.decode(raw, Hello, HELLO_BYTES_MAX)
     except Refused as refusal:
@@ -66,7 +66,7 @@ def read_hello(raw: bytes) -> Hello:
 
 
 def read_welcome(raw: bytes) -> Welcome:
-    """PeerFault when the bytes are no welcome."""
+    """Decode a welcome. Raises PeerFault if it is malformed."""
     try:
         return codec.decode(raw, Welcome, HELLO_BYTES_MAX)
     except Refused as refusal:
@@ -74,7 +74,7 @@ def read_welcome(raw: bytes) -> Welcome:
 
 
 def judge(greeting: Hello, chain_id: bytes) -> Verdict:
-    """Whether a hello speaks of what this node speaks."""
+    """Return the verdict on a hello's protocol version and chain."""
     if greeting.version != PROTOCOL_VERSION:
         return Verdict.WRONG_VERSION
     if greeting.chain_id != chain_id:

@@ -1,13 +1,12 @@
-"""Accepting: from a TCP connection to a websocket of a known key, before anybody is trusted with anything.
+"""Accept TCP connections and upgrade them to WebSockets for authenticated keys.
 
-Connections are accepted by hand (`door`) rather than by `create_server`, for three reasons: each
-connection gets the TLS context of that moment, so members can change; handshakes are counted before they cost
-anything, by host (`places`) and, once TLS has shown it, by key; and one deadline covers everything from TCP to
-welcome. A caller too many takes the place of another whose key is not known yet; a key too many is closed at once.
-An honest node dials again.
+Connections are accepted manually (`door`) rather than with `create_server`, for three reasons. Each gets the
+current TLS context, so membership can change. Handshakes are limited before they cost anything, by host (`places`)
+and later by key. One deadline covers everything from TCP to welcome. At the limit, a new connection evicts an
+unauthenticated one, and a key over its own limit is closed immediately. An honest node redials.
 
-aiohttp's low-level server speaks HTTP on the finished TLS connection. Its handler makes the websocket only
-after the peer's key was judged, hands it over, and stays until the link ends.
+aiohttp's low-level server runs on the established TLS connection. Its handler creates the WebSocket only after the
+key is authorised, and stays alive until the link ends.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ from consilium.runtime.net.connection_slots import Places
 from consilium.runtime.net.listener import Door
 
 FAILURES_SAID_EVERY_S: Final = 10.0
-"""Of handshakes that fail one is logged in so long, with how many were not; all are counted."""
+"""The minimum interval between logged handshake failures. All failures are counted."""
 REQUEST_LINE_BYTES_MAX: Final = 1_024
 REQUEST_HEADERS_MAX: Final = 32
 
@@ -50,12 +49,15 @@ Serve = Callable[[], Awaitable[None]]
 
 @dataclass(frozen=True)
 class Host:
-    """What the listener asks of the mesh."""
+    """The callbacks that the listener needs from the mesh."""
 
     authorize: Callable[[bytes], bool]
     """Whether this key may connect now."""
     greet: Callable[[bytes, Connection], Awaitable[Serve | None]]
-    """Read the hello and answer it. None when the peer was refused; PeerFault when it was no hello."""
+    """Reads and answers the hello.
+
+    Returns None if the peer was declined, and raises PeerFault for a malformed hello.
+    """
     fault: Callable[[bytes, PeerFault], None]
     """Score a peer."""
 
@@ -72,7 +74,7 @@ class _Admission:
 
 
 class Listener:
-    """One port that is listened at."""
+    """Accepts peer connections on one port."""
 
     def __init__(
         self,
@@ -95,10 +97,10 @@ class Listener:
             policy.handshakes_max, policy.handshakes_per_host_max, policy.handshakes_fair, random.choice
         )
         self._handshakes: Counter[bytes] = Counter()
-        """In progress, by key."""
+        """The number of handshakes in progress per key."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._untouched: set[sockets.socket] = set()
-        """Accepted, while their tasks have not begun: one that is cancelled before it begins closes nothing."""
+        """Accepted sockets whose tasks have not started. A task that is cancelled before it starts closes nothing."""
         self._server = web.Server(
             self._upgrade,
             access_log=None,
@@ -142,7 +144,7 @@ class Listener:
             raw.close()
 
     def _failed(self, event: str, host: str, reason: str) -> None:
-        """Count it, and say so now and then: strangers do not fill the disk with lines about them."""
+        """Count a failed handshake, and log it with a rate limit so that unknown hosts cannot fill the disk."""
         self._metrics.handshake_failures += 1
         now_s = asyncio.get_running_loop().time()
         if now_s < self._silent_until_s:
@@ -220,7 +222,7 @@ class Listener:
             timeout=self._policy.close_timeout_s,
             autoping=False,
             compress=False,
-            max_msg_size=FRAME_BYTES_MAX + 1,  # aiohttp refuses what is not shorter
+            max_msg_size=FRAME_BYTES_MAX + 1,  # aiohttp's limit is exclusive.
             writer_limit=FRAME_BYTES_MAX,
             decode_text=False,
         )
@@ -231,7 +233,9 @@ class Listener:
             await response.prepare(request)
         except web.HTTPException:
             if not admission.socket.done():
-                admission.socket.set_exception(PeerFault("a request that is no websocket", GARBAGE_WEIGHT))
+                admission.socket.set_exception(
+                    PeerFault("the request is not a websocket upgrade", GARBAGE_WEIGHT)
+                )
             raise
         if not admission.socket.done():
             admission.socket.set_result(response)
@@ -239,6 +243,6 @@ class Listener:
         return response
 
     def _leave_place(self) -> None:
-        """This task's caller is known by key: no newcomer takes its place any more."""
+        """Release this connection's handshake slot once its key is known, so that it cannot be evicted."""
         if (task := asyncio.current_task()) is not None:
             self._places.leave(task)

@@ -1,22 +1,18 @@
-"""The mesh: a node's connections to all other members, kept up while both sides want them.
+"""The mesh, which keeps a node connected to all other members.
 
-The host gives members, addresses and a handler; the mesh dials, accepts, backs off, scores and drops. What it
-promises:
+The host supplies members, addresses and a handler. The mesh dials, accepts, backs off, scores and disconnects peers.
+It guarantees the following:
 
-- `handler(key, kind, body)` is awaited for each message, in the order in which the peer sent it, one at a
-time per peer
-  and lane. While it runs, that lane's inbox fills, then TCP, then the peer's outbox: nobody else waits.
-- PeerFault from the handler lowers the peer's score, and bans it when there were too many. Refused counts as
-a small
-  fault: bytes from a peer must not stop the node. Anything else is a bug of this node: the mesh stops, and
-  `run` raises.
-- `send` never waits: it queues, or says no. Nothing is queued for a peer that is not connected.
-- A message may be lost with its connection. Nothing is repeated, and nothing arrives twice.
-- However many messages a peer sends, the rest of the node keeps its turns: they are handed on at a pace.
+- `handler(key, kind, body)` is awaited for each message in order, one at a time per peer and channel. A slow handler
+  applies backpressure to that channel only.
+- PeerFault from the handler lowers the peer's score and may ban it. Refused counts as a minor fault, because a peer's
+  bytes must not stop the node. Any other exception is a bug: the mesh stops, and `run` raises it.
+- `send` never blocks. It queues the message or returns False, and queues nothing for a disconnected peer.
+- Delivery is at most once. A message may be lost with its connection.
+- Delivery is rate-limited, so a flood from one peer cannot starve the rest of the node.
 
-Either end may dial, so that one reachable address of two is enough. The end with the lower key dials at once,
-the other one only if the lane is still vacant after `grace_s`; should both succeed, the lower key's link
-stays (`Peer.adopt`).
+Either end may dial, so only one needs a reachable address. The lower key dials immediately, and the other dials if the
+channel is still unconnected after `grace_s`. If both succeed, the lower key's link wins (`Peer.adopt`).
 """
 
 from __future__ import annotations
@@ -48,7 +44,7 @@ __all__ = ["Address", "Lane", "Mesh", "MeshPolicy", "PeerStatus"]
 CHAIN_ID_BYTES: Final = 32
 REFUSED_WEIGHT: Final = 5
 MESSAGES_PER_TURN_MAX: Final = 16
-"""After so many messages of one lane in one go, everybody else on the event loop has a turn."""
+"""The number of messages that a channel handles before yielding to the event loop."""
 
 Handler = Callable[[bytes, int, bytes], Awaitable[None]]
 
@@ -56,8 +52,9 @@ _log = structlog.get_logger("consilium.p2p")
 
 
 class Mesh:
-    """See the module. Use from one event loop: `start`, then `run` beside the node's other tasks, then
-    `stop`.
+    """A node's connections to all other members.
+
+    On one event loop, call `start`, run `run` as a task, and then `stop`.
     """
 
     def __init__(
@@ -72,9 +69,10 @@ class Mesh:
         policy: MeshPolicy | None = None,
         about: str = "",
     ) -> None:
-        """`members` are Ed25519 keys with the address to dial, if known; `limits` says how long a body of
-        each kind may be, in bytes; `about` is what this node tells its peers of itself, in ASCII. This node's
-        own key among the members is ignored. ValueError for what cannot be.
+        """Create a mesh. Raises ValueError for invalid arguments.
+
+        `members` maps Ed25519 keys to their addresses, if known; this node's own key is ignored. `limits` gives the
+        maximum body size of each message kind. `about` is the ASCII capability string that this node advertises.
         """
         if len(chain_id) != CHAIN_ID_BYTES:
             raise ValueError(f"a chain id has {CHAIN_ID_BYTES} bytes, not {len(chain_id)}")
@@ -104,10 +102,10 @@ class Mesh:
         self._dialer: Dialer | None = None
         self._main: asyncio.Task[None] | None = None
 
-    # life
+    # Lifecycle
 
     async def start(self) -> None:
-        """Listen, and begin to dial. OSError when the address cannot be listened on."""
+        """Start listening and dialling. Raises OSError if the address cannot be bound."""
         if self._main is not None:
             raise RuntimeError("a mesh starts once")
         host = Host(authorize=self._admitted, greet=self._greet, fault=self.fault)
@@ -122,13 +120,13 @@ class Mesh:
             await self._main
 
     async def run(self) -> None:
-        """Return after `stop`; raise when the mesh dies of an error of its own or of the handler."""
+        """Return after `stop`, or raise the error that stopped the mesh or its handler."""
         if self._main is None:
             raise RuntimeError("the mesh was not started")
         await asyncio.shield(self._main)
 
     async def stop(self) -> None:
-        """Close every connection, and the listening socket. What the mesh may have died of, only `run` tells."""
+        """Close all connections and the listening socket. Only `run` raises the mesh's errors."""
         self._stopping.set()
         if self._main is not None:
             await asyncio.wait({self._main})
@@ -162,11 +160,9 @@ class Mesh:
     # sending
 
     def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane) -> bool:
-        """Queue a message for a peer. False when it is not connected on that lane, or its bulk outbox is
-        full.
+        """Queue a message for a peer. Return False if the channel is not connected or its bulk outbox is full.
 
-        True is no promise that it arrives. ValueError when the kind is unknown here or the body beyond its
-        limit.
+        True does not guarantee delivery. Raises ValueError for an unknown kind or an oversized body.
         """
         message = self._message(kind, body)
         peer = self._peers.get(peer_key)
@@ -190,7 +186,7 @@ class Mesh:
         port = peer.ports[lane]
         return port.link is not None and port.outbox.put(message)
 
-    # looking
+    # Status
 
     def connected(self) -> frozenset[bytes]:
         """The keys of the peers whose two lanes are both open."""
@@ -202,17 +198,19 @@ class Mesh:
         return [self._peers[key].status(now_s) for key in sorted(self._peers)]
 
     def about_peer(self, key: bytes) -> str:
-        """What a peer told of itself when it connected; empty where it told nothing."""
+        """Return the capability string that a peer advertised, or an empty string."""
         peer = self._peers.get(key)
         return "" if peer is None else peer.about
 
     @property
     def displaced(self) -> int:
-        """How often a connection stood anew, or was refused since another with this node's key stands."""
+        """The number of reconnections and duplicate-connection rejections, which can indicate another node with this
+        key.
+        """
         return self.metrics.reconnects + (0 if self._dialer is None else self._dialer.duplicates)
 
     async def until(self, condition: Callable[[], bool]) -> None:
-        """Wait until the condition holds; it is asked again whenever a peer connects, goes or is scored."""
+        """Wait until the condition holds. It is rechecked whenever a peer connects, disconnects or is penalised."""
         while not condition():
             await self._changed.wait()
 
@@ -220,10 +218,10 @@ class Mesh:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    # steering
+    # Control
 
     def set_members(self, members: Mapping[bytes, Address | None]) -> None:
-        """From now on these are the members. Who is no longer one is disconnected at once."""
+        """Replace the member list, and immediately disconnect removed members."""
         self._members = self._checked(members)
         self._server_context = None
         if self._group is None:
@@ -247,12 +245,12 @@ class Mesh:
         self._notify()
 
     def expect(self, visitors: Collection[bytes], attend: Attend) -> None:
-        """From now on whoever has one of these keys may say one thing to `attend`, and hear its answer."""
+        """Allow holders of these one-time keys to send one request to `attend` and receive its response."""
         self._visitors.expect(visitors, attend)
         self._server_context = None
 
     def fault(self, key: bytes, fault: PeerFault) -> None:
-        """Score a peer: by the mesh itself, or by the host for what it found out later."""
+        """Penalise a peer for a protocol violation, and ban it if its score reaches the limit."""
         peer = self._peers.get(key)
         if peer is None:
             return
@@ -282,7 +280,7 @@ class Mesh:
     # peers' tasks
 
     async def _work(self, peer: Peer, port: Port) -> None:
-        """Hand one lane's messages to the host, at the lane's pace."""
+        """Deliver one channel's messages to the handler, subject to its rate limit."""
         handled = 0
         while True:
             kind, body = await port.inbox.get()
@@ -324,7 +322,7 @@ class Mesh:
                 failures = 0
 
     async def _dial(self, peer: Peer, port: Port, address: Address, context: ssl.SSLContext) -> None:
-        """One attempt; when it succeeds, the whole life of the link."""
+        """Dial once and, on success, serve the link until it ends."""
         if self._dialer is None or not self._authorized(peer.key):
             return
         try:
@@ -347,7 +345,7 @@ class Mesh:
         """Answer the hello of a peer that dialled, whose key is known and authorized."""
         raw = await connection.receive()
         if raw is None:
-            raise PeerFault("a beat before the hello", GARBAGE_WEIGHT)
+            raise PeerFault("the peer sent a heartbeat before its hello", GARBAGE_WEIGHT)
         hello = read_hello(raw)
         verdict = judge(hello, self._chain_id)
         peer = self._peers.get(key)
@@ -373,7 +371,7 @@ class Mesh:
         return None
 
     async def _serve(self, peer: Peer, link: Link) -> None:
-        """The life of an adopted link."""
+        """Run an adopted link until it ends."""
         loop = asyncio.get_running_loop()
         self.metrics.connects += 1
         self.metrics.reconnects += link.port.links > 1
@@ -398,23 +396,23 @@ class Mesh:
             self._notify()
 
     def _authorized(self, key: bytes) -> bool:
-        """Whether this key may connect and be heard now."""
+        """Return whether this key belongs to a member that is not banned."""
         peer = self._peers.get(key)
         return peer is not None and not peer.score.banned_s(asyncio.get_running_loop().time())
 
     def _admitted(self, key: bytes) -> bool:
-        """Whether this key may connect now, as a member or as a visitor."""
+        """Return whether this key may connect, as a member or an invitee."""
         return key in self._visitors.keys or self._authorized(key)
 
     def _context(self) -> ssl.SSLContext:
-        """The TLS context for whoever dials this node now."""
+        """Return the current TLS context for incoming connections."""
         if self._server_context is None:
             self._server_context = self._credentials.server_context({*self._members, *self._visitors.keys})
         return self._server_context
 
 
 async def _woken(port: Port, timeout_s: float) -> bool:
-    """Wait; True when something changed meanwhile that makes it worth dialling at once."""
+    """Wait up to the timeout, and return whether a change calls for an immediate redial."""
     try:
         async with asyncio.timeout(timeout_s):
             await port.wake.wait()

@@ -1,4 +1,4 @@
-"""What the mesh counts, and what it says of a peer. Plain numbers: the node exports them."""
+"""The mesh's counters and peer status, as plain values that the node exports."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from consilium.p2p.policy import Address
 
 @dataclass
 class LaneMetrics:
-    """Counted since the mesh was made. Bytes are those of frames, without websocket and TLS."""
+    """Cumulative counters for one channel. Bytes are frame bytes, excluding WebSocket and TLS overhead."""
 
     bytes_in: int = 0
     bytes_out: int = 0
@@ -19,15 +19,14 @@ class LaneMetrics:
     messages_in: int = 0
     messages_out: int = 0
     dropped: int = 0
-    """Messages that were queued, and left the outbox unsent: too old for a full votes lane, or the peer went.
-    """
+    """Queued messages that were never sent, because the vote channel was full or the peer disconnected."""
     refused: int = 0
     """Messages that `send` refused: the bulk outbox was full."""
 
 
 @dataclass
 class MeshMetrics:
-    """Counted since the mesh was made."""
+    """Cumulative counters for the mesh."""
 
     votes: LaneMetrics = field(default_factory=LaneMetrics)
     bulk: LaneMetrics = field(default_factory=LaneMetrics)
@@ -38,7 +37,7 @@ class MeshMetrics:
     handshakes_refused: int = 0
     handshake_failures: int = 0
     handshakes_displaced: int = 0
-    """Callers whose key was not known yet, and whose places newcomers were given."""
+    """Unauthenticated connections that were evicted for new ones."""
     faults: int = 0
     bans: int = 0
 
@@ -56,13 +55,13 @@ class PeerStatus:
     connected: bool
     """Both lanes are open."""
     about: str
-    """What it told of itself when it connected last; empty where it told nothing."""
+    """The capability string that the peer last advertised, or an empty string."""
     connected_s: float
     """Seconds since the peer became connected; 0 when it is not."""
     away_s: float
-    """Seconds since the peer went, or since this node began to look for it; 0 when it is connected."""
+    """Seconds since the peer disconnected or was added, or 0 if it is connected."""
     score: float
-    """0 is spotless; faults lower it, time restores it; at -penalty_max the peer is banned."""
+    """0 for a peer without faults. Faults lower it and time restores it. At -penalty_max, the peer is banned."""
     banned_s: float
     """Seconds until the peer may connect again; 0 when it may."""
     bytes_in: int

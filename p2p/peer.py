@@ -1,17 +1,15 @@
-"""A peer: two websockets, one a lane, their boxes, and the record of its faults.
+"""A peer: one WebSocket per channel, their queues, and its fault score.
 
-Each lane has one link at a time, and each link a reader and a writer. The reader puts frames together and
-waits while the inbox is full; a worker (see `mesh`) hands the inbox to the host, one message after the other.
-The writer empties the outbox, a frame at a time.
+Each channel has one link at a time, with a reader and a writer task. The reader reassembles frames and blocks while
+the inbox is full. A worker in `mesh` delivers the inbox in order, and the writer drains the outbox.
 
-Liveness is one-sided, by unsolicited pongs (RFC 6455 section 5.5.3: a unidirectional heartbeat): whoever has
-nothing to send says so every `beat_s`. A peer from which nothing comes for `silence_timeout_s` *while this
-side is reading* is gone: stopped, cut off, or asleep. So a node that is busy handling, and for that reason
-does not read, neither looks dead (its beats go on) nor takes its peers for dead (it is not listening). A peer
-that lives but takes nothing off the wire for `stall_timeout_s` is closed too: its outbox is memory of ours.
+An idle side sends an unsolicited pong every `beat_s` (RFC 6455 section 5.5.3). A peer that sends nothing for
+`silence_timeout_s` *while this side is reading* is considered dead. A busy node that is not reading therefore
+neither looks dead nor times out its peers. A peer that accepts no data for `stall_timeout_s` is closed too, because
+its outbox uses local memory.
 
-All three are watched by one timer a link (`Pulse`): a vote is a few microseconds of work, and to set and cancel a
-timeout for each frame that is read and each that is written takes longer than that.
+One timer per link (`Pulse`) tracks all three, because setting a timeout per frame would cost more than handling a
+vote.
 """
 
 from __future__ import annotations
@@ -33,16 +31,15 @@ from consilium.runtime.rate_limit import RateLimiter
 BURST_MESSAGES: Final = 256
 """An idle lane may deliver this many messages at once, such as the votes of many heights after a pause."""
 FRAMES_PER_TURN_MAX: Final = 32
-"""After so many frames in one go, everybody else on the event loop has a turn."""
+"""The number of frames read before yielding to the event loop."""
 
 
 LAST_LOOK_S: Final = 0.05
-"""Who seems to be gone is looked at once more after so long: where this process itself stood still, what the peer said
-meanwhile has arrived and is read first."""
+"""The delay before a timeout is confirmed. If this process was paused, the peer's pending data is read first."""
 
 
 class Port:
-    """One lane of one peer: its boxes, and the link that serves it, if any."""
+    """One channel of one peer: its queues and its current link, if any."""
 
     def __init__(self, lane: Lane, policy: MeshPolicy, metrics: LaneMetrics) -> None:
         limits = policy.lane(lane)
@@ -61,16 +58,17 @@ class Port:
         self.vacant = asyncio.Event()
         self.vacant.set()
         self.wake = asyncio.Event()
-        """Set when a dialler that waits should look again: a new address."""
+        """Set to wake a waiting dialler, for example after an address change."""
         self.bytes_in = 0
         self.bytes_out = 0
         self.links = 0
 
 
 class Pulse:
-    """When a link last read and wrote, and the one timer that looks at it. `reading_s` and `sending_s` are since when
-    (s, the loop's clock) a wait for the peer goes on, None where there is none; `beat` is called when this side has
-    said nothing for `beat_s`, `ended` with the reason when the peer is gone.
+    """A link's heartbeat and timeout timer.
+
+    `reading_s` and `sending_s` are the loop times at which a pending read or write began, or None. `beat` is called
+    after `beat_s` without sending, and `ended` with the reason if the peer times out.
     """
 
     __slots__ = (
@@ -99,25 +97,25 @@ class Pulse:
         self._doubted = False
 
     def start(self) -> None:
-        """Look from now on, until `stop`."""
+        """Start the timer."""
         self._look()
 
     def stop(self) -> None:
-        """Look no longer."""
+        """Stop the timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
     def wait_to_read(self) -> None:
-        """A read begins."""
+        """Record the start of a read."""
         self.reading_s = self._loop.time()
 
     def wait_to_send(self) -> None:
-        """A write begins."""
+        """Record the start of a write."""
         self.sending_s = self._loop.time()
 
     def sent(self) -> None:
-        """A write is through."""
+        """Record the end of a write."""
         if self.sending_s is not None:
             self._said_s = self.sending_s
         self.sending_s = None
@@ -170,7 +168,7 @@ class Link:
             self._connection.hang_up(reset=reset)
 
     async def run(self) -> str:
-        """Read and write until the link ends; return why. PeerFault when the peer's frames ended it."""
+        """Read and write until the link ends, and return the reason. Raises PeerFault for a malformed frame."""
         reader = asyncio.create_task(self._read())
         writer = asyncio.create_task(self._write())
         self._pulse.start()
@@ -184,9 +182,9 @@ class Link:
             writer.cancel()
             try:
                 await asyncio.wait({reader, writer})
-            finally:  # who is cancelled twice releases it nevertheless
+            finally:  # Release the connection even if cancelled a second time.
                 await self._connection.finish(self._policy.close_timeout_s)
-        if by_us:  # how reader and writer ended of that says nothing
+        if by_us:  # After a local close, the tasks' results are irrelevant.
             return str(self._closing.result())
         ended = [task for task in (reader, writer) if not task.cancelled()]
         for task in ended:
@@ -212,7 +210,7 @@ class Link:
                 return f"lost: {error}"
             pulse.reading_s = None
             if frame is None:
-                continue  # a beat
+                continue  # This was a heartbeat.
             port.metrics.frames_in += 1
             port.metrics.bytes_in += len(frame)
             port.bytes_in += len(frame)
@@ -254,7 +252,7 @@ class Link:
             port.metrics.bytes_out += len(frame)
             port.bytes_out += len(frame)
             if port.lane is Lane.BULK:
-                await asyncio.sleep(0)  # a long message must not keep votes from the event loop
+                await asyncio.sleep(0)  # Yield, so that a long message does not delay votes.
         port.metrics.messages_out += 1
 
 
@@ -276,16 +274,15 @@ class Peer:
         return all(port.link is not None for port in self.ports)
 
     def wake(self) -> None:
-        """Have both lanes dialled now, if they are vacant and may be."""
+        """Trigger an immediate dial of any unconnected channel."""
         for port in self.ports:
             port.wake.set()
 
     def adopt(self, link: Link) -> bool:
-        """Make the link the one of its lane; False when a better one is there.
+        """Install a link for its channel. Return False if a preferred link exists.
 
-        Both ends judge alike, whichever of two links they see first. Of links dialled by different ends the
-        one that the lower key dialled stays. Of links dialled by the same end the newer stays: it would not
-        have dialled if the older one lived.
+        Both ends choose the same link in any order. If different ends dialled, the lower key's link wins. If the
+        same end dialled, the newer wins, because that end considered the older one dead.
         """
         port = link.port
         current = port.link
@@ -299,7 +296,7 @@ class Peer:
         return True
 
     def release(self, link: Link) -> bool:
-        """The link has ended: free what waits for it. False when another has taken its place."""
+        """Clear the channel after its link ends. Return False if another link has replaced it."""
         port = link.port
         if port.link is not link:
             return False
@@ -316,7 +313,7 @@ class Peer:
                 port.link.close(reason, reset=reset)
 
     def status(self, now_s: float) -> PeerStatus:
-        """What an operator sees of the peer."""
+        """Return the peer's status for operators."""
         return PeerStatus(
             key=self.key,
             address=self.address,

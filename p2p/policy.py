@@ -1,4 +1,4 @@
-"""Every limit and every time of the mesh, by name. What a peer can make this node hold is bounded here."""
+"""The mesh's limits and timeouts, which bound the memory that a peer can make this node use."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from consilium.p2p.frame import Lane
 from consilium.runtime.retry import UPPER_HALF, Retry
 
 PROTOCOL_VERSION: Final = 2
-"""Of what nodes say to each other, and of what they execute alike: it goes up when either changes, so that nodes that
-would not agree do not meet."""
+"""The version of the wire protocol and of execution.
+
+It increases if either changes, so that incompatible nodes do not connect.
+"""
 TRANSPORT_BYTES_MAX: Final = 2 * 1024 * 1024
 """What aiohttp, TLS and asyncio may buffer for one websocket, both directions: 512 KiB of unread frames and a
 read of 256 KiB beyond them, 256 KiB between two waits for the writer and 512 KiB of TLS behind it.
@@ -30,19 +32,19 @@ class Address:
 
 @dataclass(frozen=True)
 class LanePolicy:
-    """What one lane of one peer may hold before it is sent (outbox) and before it is handled (inbox)."""
+    """The outbox and inbox limits of one channel of one peer."""
 
     outbox_messages_max: int
     outbox_bytes_max: int
     inbox_messages_max: int
     inbox_bytes_max: int
     messages_per_s_max: int = 1_000
-    """Handed on to the host, beyond a burst: see `pace`. An honest validator says a few things a height."""
+    """The sustained rate of messages delivered to the handler. An honest validator sends a few per height."""
 
 
 @dataclass(frozen=True)
 class MeshPolicy:
-    """How patient, how generous and how forgiving a node is with its peers."""
+    """The mesh's queue limits, timeouts, backoff and ban settings."""
 
     votes: LanePolicy = field(default_factory=lambda: LanePolicy(4_096, 4 << 20, 1_024, 4 << 20))
     bulk: LanePolicy = field(default_factory=lambda: LanePolicy(1_024, 32 << 20, 64, 8 << 20))
@@ -52,12 +54,12 @@ class MeshPolicy:
     dial_timeout_s: float = 5.0
     handshake_timeout_s: float = 5.0
     handshakes_max: int = 128
-    """Of callers whose key is not known yet: see `places`."""
+    """The limit of concurrent unauthenticated handshakes (see `places`)."""
     handshakes_per_host_max: int = 48
     handshakes_fair: int = 4
-    """A host that holds no more of them is not one that holds many."""
+    """A host with at most this many handshakes is within its fair share."""
     handshakes_per_peer_max: int = 8
-    """Of a member, once TLS has shown its key."""
+    """The limit of concurrent handshakes per authenticated key."""
     backoff_first_s: float = 0.1
     backoff_max_s: float = 8.0
     grace_s: float = 1.0
@@ -82,14 +84,14 @@ class MeshPolicy:
         return Retry(first_s=self.backoff_first_s, max_s=self.backoff_max_s, jitter=UPPER_HALF)
 
     def lane(self, lane: Lane) -> LanePolicy:
-        """The boxes of one lane."""
+        """Return the limits of one channel."""
         return self.votes if lane is Lane.VOTES else self.bulk
 
     def peer_bytes_max(self, message_bytes_max: int) -> int:
-        """The memory that one connected peer can make this node hold, when no message is longer than given.
+        """Return the most memory that one peer can make this node use, given the maximum message size.
 
-        Per lane: the outbox and the message being cut; the inbox, one message that found it full, one that is
-        being put together and one in the handler; and the transport's own buffers.
+        Each channel has an outbox, an inbox, transport buffers, and up to four messages: being split, waiting for
+        inbox space, being reassembled, and being handled.
         """
         boxes = sum(lane.outbox_bytes_max + lane.inbox_bytes_max for lane in (self.votes, self.bulk))
         return boxes + len(Lane) * (4 * message_bytes_max + TRANSPORT_BYTES_MAX)

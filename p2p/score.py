@@ -1,10 +1,8 @@
-"""How a peer's faults add up: a penalty that time forgives, and bans that grow. Pure: time comes in, in
-seconds.
+"""Peer scoring with a decaying penalty and exponential bans. The caller supplies the time in seconds.
 
-One fault is an accident (a bug, a version, a restart in mid-sentence); many in a short time are a bad peer.
-The penalty falls steadily; at its limit the peer is banned, each ban twice as long as the last, up to a
-limit: a validator that was repaired must come back by itself. Bans are forgotten after a long time without
-one.
+One fault may be an accident, but many in a short time indicate a bad peer. At the penalty limit, the peer is banned
+for twice as long as last time. The duration is capped so that a repaired validator returns automatically, and it
+resets after a long period without bans.
 """
 
 from __future__ import annotations
@@ -17,7 +15,7 @@ DOUBLINGS_MAX: Final = 30
 
 
 class Score:
-    """The record of one peer."""
+    """One peer's penalty and ban history."""
 
     def __init__(self, policy: MeshPolicy) -> None:
         self._policy = policy
@@ -27,7 +25,7 @@ class Score:
         self._banned_until_s = 0.0
 
     def value(self, now_s: float) -> float:
-        """0 for a spotless peer, lower with each fault."""
+        """Return the score, which is 0 without faults and negative otherwise."""
         return -self._decayed(now_s)
 
     def banned_s(self, now_s: float) -> float:
@@ -35,7 +33,7 @@ class Score:
         return max(0.0, self._banned_until_s - now_s) if self._bans else 0.0
 
     def fault(self, weight: int, now_s: float) -> bool:
-        """Count a fault. True when it is the one that bans the peer."""
+        """Add a fault's penalty, and return whether it caused a ban."""
         if self.banned_s(now_s):
             return False
         self._penalty = self._decayed(now_s) + max(0, weight)

@@ -1,24 +1,20 @@
-"""Mutual TLS 1.3 between keys: who is at the other end is an Ed25519 key, and nothing else.
+"""Mutual TLS 1.3 in which a peer's identity is its Ed25519 key.
 
-There is no authority. A node's certificate is made by the node, from its own key, and says only that key.
-Python's `ssl` has no verification callback, and OpenSSL trusts nothing without an anchor; so each side makes
-the anchor itself, out of the public key that it expects: subject = node id, CA:TRUE, path length 0. OpenSSL
-never checks an anchor's own signature, so any key may sign it. The peer's leaf names the node id as its
-issuer, and is signed by and carries that same key. The chain leaf -> anchor then holds exactly for who has
-the private key.
+There is no certificate authority; each node issues its own certificate. Python's `ssl` has no verification callback
+and OpenSSL needs a trust anchor, so each side builds an anchor from the expected public key (subject = node id,
+CA:TRUE, path length 0). OpenSSL never checks an anchor's own signature, so any key may sign it. The peer's leaf
+names the node id as issuer, and is signed by and contains that same key, so only the private key's holder passes.
 
-A member may thus issue leaves for other keys, and OpenSSL would accept them: it is an anchor. That is why the
-leaf's key itself is compared after the handshake (`peer_key`), with the list of members as it is at that
-moment. Names in certificates are never believed. A leaf for somebody else's public key helps nobody: TLS 1.3
-proves possession of the leaf's private key.
+As an anchor, a member could issue leaves for other keys that OpenSSL would accept. The leaf's key is therefore
+compared with the current members after the handshake (`peer_key`), and certificate names are never trusted. A leaf
+for another node's public key is useless, because TLS 1.3 proves possession of the private key.
 
-Certificates are functions of the key alone: no clock, no random. They hold from 1970 to the end of time as
-RFC 5280 section 4.1.2.5 writes it (9999-12-31); membership ends by governance, not by a calendar, and a node
-with a wrong clock stays reachable. `num_tickets = 0`: a resumed session would skip certificates, and outlive
-a membership.
+Certificates depend only on the key. They are valid from 1970 to 9999-12-31 (RFC 5280 section 4.1.2.5), because
+governance ends membership and a node with a wrong clock must stay reachable. `num_tickets = 0` disables resumption,
+which would skip certificates and could outlive a membership.
 
-Sources: RFC 8446 (TLS 1.3), RFC 8410 (Ed25519 in X.509), RFC 5280 section 6.1 (path validation; the anchor's
-signature is no part of it) and section 4.2.1.9 (path length).
+Sources: RFC 8446 (TLS 1.3), RFC 8410 (Ed25519 in X.509), RFC 5280 section 6.1 (path validation, which excludes the
+anchor's signature) and section 4.2.1.9 (path length).
 """
 
 from __future__ import annotations
@@ -58,7 +54,7 @@ an anchor.
 """
 
 _SERIAL = Tag("consilium.p2p.certificate.serial")
-# An anchor must be signed by somebody for the encoder's sake. Nobody checks it: RFC 5280 section 6.1.1 (d).
+# The encoder requires a signer for the anchor, but the signature is never checked: RFC 5280 section 6.1.1 (d).
 _ANCHOR_SIGNER: Final = Ed25519PrivateKey.from_private_bytes(bytes(SEED_BYTES))
 
 
@@ -68,7 +64,7 @@ def node_name(key: bytes) -> x509.Name:
 
 
 def anchor_certificate(key: bytes) -> bytes:
-    """The trust anchor (DER) made from a raw 32-byte Ed25519 public key alone. ValueError when it is no key."""
+    """Build the DER trust anchor for a raw 32-byte Ed25519 public key. Raises ValueError for an invalid key."""
     name = node_name(key)
     builder = (
         _builder(subject=name, issuer=name, key=key)
@@ -108,10 +104,9 @@ def certificate_key(certificate: bytes) -> bytes:
 
 
 def peer_key(connection: ssl.SSLObject | ssl.SSLSocket | None) -> bytes:
-    """The key of who is at the other end of a finished handshake. PeerFault unless it is TLS 1.3 with an
-    Ed25519 leaf.
+    """Return the peer's key after a handshake. Raises PeerFault unless it used TLS 1.3 with an Ed25519 leaf.
 
-    The caller compares it with the members as they are now: until then the peer is nobody.
+    The peer is not authenticated until the caller has compared the key with the current members.
     """
     if connection is None or connection.version() != "TLSv1.3":
         raise PeerFault("the connection is not TLS 1.3")
@@ -122,10 +117,9 @@ def peer_key(connection: ssl.SSLObject | ssl.SSLSocket | None) -> bytes:
 
 
 class Credentials:
-    """What a node shows, and contexts that trust given keys.
+    """A node's certificate, and a factory for TLS contexts that trust given keys.
 
-    A context is never changed once it is made: when members change, new ones are made (a millisecond or two
-    each).
+    Contexts are immutable. New ones are created when membership changes, at a millisecond or two each.
     """
 
     def __init__(self, key: SigningKey) -> None:
@@ -158,11 +152,10 @@ class Credentials:
 
 @contextmanager
 def _key_file(private: Ed25519PrivateKey, chain: bytes) -> Iterator[tuple[str, bytes | None]]:
-    """A path that `load_cert_chain` can read, for as long as the block lasts: it takes no key from memory.
+    """Provide a temporary key file for `load_cert_chain`, which cannot read a key from memory.
 
-    On Linux the file is anonymous memory that only this process can name. Elsewhere it is a file of mode 0600
-    whose key is encrypted under a random password that never leaves this process, so that even a copy of the
-    disk has nothing.
+    On Linux, it is an anonymous in-memory file. Elsewhere, it has mode 0600 and is encrypted with a random password
+    that never leaves this process.
     """
     if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
         plain = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())

@@ -1,8 +1,8 @@
-"""Visitors: keys that may say one thing at a node's port, and hear one answer. They are no members of the mesh.
+"""Let invitees, who are not mesh members, send one request to a node and receive one response.
 
-Whoever is to join a network has no key that its nodes know. A node can let a key in that was made for this caller: it
-passes the same handshake as a member's, says hello, sends one frame and is sent one. Nothing else that nodes say to
-each other reaches a visitor, and nothing that a visitor says reaches anything but the one who attends to visitors.
+A joining node has no key that the network knows, so the inviting node accepts a one-time key. The invitee completes
+the normal handshake, sends one frame and receives one. It sees no other traffic, and its request reaches only the
+invitation handler.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from consilium.p2p.tls import Credentials
 
 VISITORS_MAX: Final = 64
 VISIT_S: Final = 10.0
-"""From the welcome to the answer."""
+"""The time limit from the welcome to the response."""
 
 Attend = Callable[[bytes, bytes], Awaitable[bytes]]
-"""Answers what the visitor with this key said. Raises Refused or PeerFault where there is no answer."""
+"""Answers the request of the invitee with this key. Raises Refused or PeerFault to send no response."""
 
 
 class Visitors:
-    """Who may visit, and who attends to them."""
+    """The accepted invitee keys and their request handler."""
 
     def __init__(self) -> None:
         self.keys: frozenset[bytes] = frozenset()
@@ -39,7 +39,7 @@ class Visitors:
         self._here: set[bytes] = set()
 
     def expect(self, keys: Collection[bytes], attend: Attend) -> None:
-        """From now on these may visit. ValueError for what cannot be."""
+        """Replace the accepted invitee keys. Raises ValueError for too many keys or a malformed one."""
         if len(keys) > VISITORS_MAX or any(len(key) != KEY_BYTES for key in keys):
             raise ValueError(
                 f"{len(keys)} visitors; the limit is {VISITORS_MAX}, and their keys have {KEY_BYTES} bytes"
@@ -48,7 +48,7 @@ class Visitors:
         self._attend = attend
 
     async def receive(self, key: bytes, connection: Connection) -> None:
-        """The whole visit of a visitor that was welcomed: one at a time with each key."""
+        """Serve one request from an accepted invitee, with at most one at a time per key."""
         attend = self._attend
         if attend is None or key in self._here or key not in self.keys:
             connection.hang_up(reset=False)
@@ -65,7 +65,7 @@ class Visitors:
 
 
 class NotReceived(Exception):
-    """The node did not let the visitor in, or gave no answer. `event` is the log's word for it, `said` its fields."""
+    """The node rejected the invitee or did not respond. `event` is the log event, and `said` holds its fields."""
 
     def __init__(self, event: str, said: dict[str, Any]) -> None:
         super().__init__(str(said.get("error") or said.get("reason") or event))
@@ -74,7 +74,7 @@ class NotReceived(Exception):
 
 
 async def visit(key: SigningKey, chain_id: bytes, host: bytes, address: Address, frame: bytes) -> bytes:
-    """As the visitor with this key, say `frame` to the node with the key `host`, and return its answer.
+    """Send `frame` as the invitee with this key to the node with the key `host`, and return its response.
 
     Raises NotReceived.
     """
@@ -103,5 +103,5 @@ async def visit(key: SigningKey, chain_id: bytes, host: bytes, address: Address,
 
 async def _frame(connection: Connection) -> bytes:
     while (raw := await connection.receive()) is None:
-        pass  # it says that it lives
+        pass  # Skip heartbeats.
     return raw

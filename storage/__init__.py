@@ -1,1 +1,1 @@
-"""What is kept: the chain, promises, envelopes."""
+"""Persistent storage for the chain, the vote log, envelopes and key shares."""

@@ -1,12 +1,12 @@
-"""Buckets of the state trie that memory has no room for: appended to a file that begins again where it ends.
+"""An on-disk ring buffer that caches state trie buckets evicted from memory.
 
-A block changes a bucket of up to 1.5 KB for nearly each key. LevelDB would write such rows some twenty times on their
-way down, and to read a bucket off the state's rows takes a look into each of its levels. Here all that the cache
-gives up at a time is one write, and a bucket is one read.
+Nearly every changed key changes a bucket of up to 1.5 KB. LevelDB would rewrite such rows about twenty times during
+compaction, and rebuilding a bucket from state rows reads every level. Here, an eviction is one write and a bucket
+is one read.
 
-It is a cache, and promises nothing: what it gives may be old, overwritten, another place's or damaged, so whoever asks
-holds it against the hash in the bucket's parent. The file has no name, is never synced, and ends with the process.
-It gives its space back when the disk fills, and where the disk refuses it there is no cache.
+A result may be stale, overwritten, misplaced or damaged, so the caller must verify it against the parent's hash.
+The file is anonymous, never synced, and deleted on exit. It is released if the disk fills up, and disk errors
+disable the cache.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from typing import IO, Final
 RING_BYTES_MAX: Final = 4 * 1024**3
 """Six times the buckets of ten million keys: one in 400 is overwritten before it changes again."""
 FREE_PARTS: Final = 10
-"""The file grows to one of so many parts of the space that the disk has without it, at most."""
+"""The file uses at most 1/FREE_PARTS of the disk's available space."""
 PLACES: Final = 4_194_301
-"""Entries of the index, eight bytes each. A prime, so that places which differ in any nibble spread over all."""
+"""The number of 8-byte index entries. It is prime, so that positions differing in any nibble spread evenly."""
 LENGTH_BITS: Final = 11
-"""An entry is a bucket's offset, then its length in so many bits."""
+"""The number of low bits of an index entry that hold the length. The rest hold the offset."""
 
 
 class BucketRing:
-    """See the module. For one thread. Takes neither memory nor disk until something is put; to be closed."""
+    """A single-threaded ring buffer of buckets. It allocates nothing until the first write, and must be closed."""
 
     def __init__(self, folder: Path, bytes_max: int = RING_BYTES_MAX) -> None:
         self._folder = folder
@@ -40,7 +40,7 @@ class BucketRing:
         self._end = self._size = 0
 
     def get(self, place: bytes) -> bytes | None:
-        """What may be the bucket at a place."""
+        """Return the unverified cached bucket for a position, or None."""
         if self._file is None or not (entry := self._index[int.from_bytes(place) % PLACES]):
             return None
         try:
@@ -49,7 +49,7 @@ class BucketRing:
             return None
 
     def put_all(self, buckets: Mapping[bytes, bytes]) -> None:
-        """Remember buckets by their places, instead of the oldest."""
+        """Cache buckets by position, overwriting the oldest."""
         try:
             at = self._append(b"".join(buckets.values()))
         except OSError:
@@ -62,15 +62,15 @@ class BucketRing:
                 at += len(bucket)
 
     def close(self) -> None:
-        """Give the disk its space back. It begins anew with what is put next."""
+        """Release the file. The next write starts a new one."""
         if self._file is not None:
             self._file.close()
         self._file, self._index, self._end, self._size = None, array("Q"), 0, 0
 
     def _append(self, joined: bytes) -> int | None:
-        """Where the bytes stand now; None where there is no room for them."""
+        """Append bytes and return their offset, or None if they do not fit."""
         free = shutil.disk_usage(self._folder).free
-        if free < self._size:  # the disk fills: the stores need it more
+        if free < self._size:  # The disk is filling up, and the stores have priority.
             self.close()
         limit = min(self._bytes_max, (free + self._size) // FREE_PARTS)
         if len(joined) > limit:
@@ -78,7 +78,7 @@ class BucketRing:
         if self._file is None:
             self._file = tempfile.TemporaryFile(buffering=0, dir=self._folder)  # noqa: SIM115 - until `close`
             self._index = array("Q", [0]) * PLACES
-            if hasattr(os, "posix_fadvise"):  # or each read of a kilobyte brings its neighbours too
+            if hasattr(os, "posix_fadvise"):  # Disable read-ahead, which would waste I/O on kilobyte reads.
                 os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
         at = self._end if self._end + len(joined) <= limit else 0
         os.pwrite(self._file.fileno(), joined, at)

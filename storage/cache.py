@@ -1,7 +1,7 @@
-"""A bounded cache in two generations, cheap enough to stand before every read of the state.
+"""A bounded two-generation cache that is cheap enough for every state read.
 
-What is used stays in the young generation. When that is full it becomes the old one, and what was in the old one and
-was not used since is forgotten. A hit costs one look-up in a dict and no bookkeeping, unlike a list of recent use.
+Used entries go into the young generation. When it is full, it becomes the old one, and unused old entries are
+dropped. Unlike in an LRU list, a hit costs one dict lookup and no bookkeeping.
 """
 
 from __future__ import annotations
@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from typing import Final
 
 ENTRY_OVERHEAD_BYTES: Final = 160
-"""About what Python adds to a key and a value."""
+"""Python's approximate memory overhead per entry."""
 
 
 class GenerationCache:
-    """Bytes by bytes; a value may be None, which says that the store has none. `bytes_max` is approximate.
+    """A bytes-to-bytes cache in which None records an absent key. `bytes_max` is approximate.
 
-    A caller in haste may look into `young` itself before it asks `get`.
+    Hot paths may check `young` directly before calling `get`.
     """
 
     __slots__ = ("_half_bytes", "_old", "_young_bytes", "young")
@@ -51,7 +51,7 @@ class GenerationCache:
             self._old, self.young, self._young_bytes = self.young, {}, 0
 
     def put_all(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
-        """As `put`, of a block's worth at once: the bound is kept to within that. Keys differ."""
+        """Cache a block's values, whose keys must be distinct. The size limit may be exceeded by one block."""
         young = self.young
         before = len(young)
         sizes = sum(map(len, filter(None, values))) - sum(map(len, filter(None, map(young.get, keys))))

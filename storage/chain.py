@@ -1,10 +1,8 @@
-"""The chain on disk: a height is one synced batch of everything it decided, or it is not there at all.
+"""The chain store. Each height is written as one atomic, synced batch.
 
-`commit` is the only way to write, and `tip` the last thing that it did. A block's execution is certified by the next
-header only; the tip therefore carries what that header must say. A header that says otherwise means that this node's
-state is not the network's: that is InvariantBroken, and the node halts before anything is written.
-
-Everything read from here was written here, so bytes that do not decode are damage: InvariantBroken too.
+`commit` is the only writer. The next header certifies a block's execution, so the tip holds the roots that this
+header must contain. A mismatch means that the node has diverged, and raises InvariantBroken before anything is
+written. Stored bytes that fail to decode are corruption and raise InvariantBroken too.
 """
 
 from __future__ import annotations
@@ -49,7 +47,7 @@ _validators_decoder = msgspec.msgpack.Decoder(list[Validator])
 
 
 class ChainStore:
-    """One writer; any number of readers in other threads. Calls block for the disk: make them from a thread."""
+    """The chain store, for one writer and any number of reader threads. Calls block on disk I/O, so use a thread."""
 
     def __init__(
         self,
@@ -70,7 +68,7 @@ class ChainStore:
         self.chain_id = chain_id
         self._applying = threading.Lock()
         self._validators: ValidatorSet | None = None
-        """The set that was asked for last: each height asks, and it seldom changes."""
+        """A cache of the last requested validator set, which rarely changes."""
         schema.check_format(store, schema.STORE_FORMAT)
         try:
             self._state = StateStore(
@@ -93,7 +91,7 @@ class ChainStore:
     # ---- writing
 
     def prepare(self, outcome: Outcome) -> TrieUpdate:
-        """What an outcome does to the state trie on top of the tip: to be given to `commit`, or dropped."""
+        """Compute an outcome's update to the state trie at the tip, to pass to `commit` or discard."""
         with self._applying:
             return self._state.prepare(outcome.changes)
 
@@ -106,11 +104,11 @@ class ChainStore:
         update: TrieUpdate | None = None,
         sync: bool = True,
     ) -> Tip:
-        """Write a decided block and its outcome, and prune what is out of reach. Returns the new tip. Without `sync` it
-        is durable with the next commit that has it.
+        """Write a decided block and its outcome, prune expired state history, and return the new tip.
 
-        `batches` are the signed batches' bytes in the block's order; `update` is what `prepare` gave for this outcome.
-        Raises InvariantBroken, with nothing written, where the block does not continue this chain.
+        Without `sync`, it becomes durable with the next synced commit. `batches` holds the signed batches in block
+        order, and `update` is the result of `prepare`. Raises InvariantBroken, writing nothing, if the block does
+        not extend this chain.
         """
         self._check_continues(block, certificate, batches, outcome)
         if update is None:
@@ -126,20 +124,20 @@ class ChainStore:
 
     @property
     def is_warm(self) -> bool:
-        """Whether the state was read once since the start. Until then a changed key costs ten times as much."""
+        """Whether the state has been scanned since startup. Until then, changing a key costs ten times as much."""
         return self._state.is_warm
 
     def warm(self) -> None:
-        """Read a little more of it, as each commit does. May run beside `commit`, which waits some milliseconds."""
+        """Scan a little more of the state, as each commit does. A concurrent `commit` waits a few milliseconds."""
         with self._applying:
             if not self._state.is_warm:
                 self._state.learn()
 
     def prune(self, keep_blocks: int, heights_max: int = pruning.PRUNE_HEIGHTS_MAX) -> int:
-        """Forget the payload of heights more than `keep_blocks` below the tip, and out of the window of repetition.
+        """Prune the payload of heights more than `keep_blocks` below the tip and outside the replay window.
 
-        Returns how many heights this call forgot, at most `heights_max`; 0 when there is nothing more to do now.
-        May run beside `commit`, but not beside itself. See `storage.pruning`.
+        Return the number of heights pruned, at most `heights_max`, or 0 if none is due. It may run concurrently
+        with `commit`, but not with itself. See `storage.pruning`.
         """
         tip, first = self._tip, self._lowest
         writes: list[Write] = []
@@ -151,7 +149,7 @@ class ChainStore:
             writes += pruning.prune_writes(self._store, block)
             height += 1
         if writes:
-            # Readers are refused first, so that nobody takes half of a height for all of it.
+            # Raise the limit first, so that no reader sees a partly pruned height.
             self._lowest = height
             self._store.write([*writes, *pruning.lowest_writes(height)], sync=False)
         return height - first
@@ -165,8 +163,10 @@ class ChainStore:
 
     @property
     def base(self) -> int:
-        """The height of the snapshot that this store began with; 0 where it began with genesis. What happened up to it
-        is known by its headers and its state alone."""
+        """The height of this store's base snapshot, or 0 for genesis.
+
+        Only headers and state are known up to that height.
+        """
         return self._base
 
     @property
@@ -175,12 +175,12 @@ class ChainStore:
         return self._tip
 
     def block(self, height: int) -> Block:
-        """Raises Refused `chain.unknown_height`."""
+        """Return the block at a height. Raises Refused `chain.unknown_height`."""
         raw = self._at(schema.BLOCK, height)
         return _stored(raw, Block, BLOCK_BYTES_MAX)
 
     def header(self, height: int) -> Header:
-        """Raises Refused `chain.unknown_height`."""
+        """Return the header at a height. Raises Refused `chain.unknown_height`."""
         return self.block(height).header
 
     def certificate(self, height: int) -> CommitCertificate | None:
@@ -215,7 +215,10 @@ class ChainStore:
         return leaves
 
     def transactions(self, height: int) -> SeenAt:
-        """What the block executed. Raises Refused `chain.unknown_height`, `chain.height_pruned`."""
+        """Return the ids of a block's executed transactions.
+
+        Raises Refused `chain.unknown_height`, `chain.height_pruned`.
+        """
         return seen_in(schema.at_height(schema.SEEN, height), self._at(schema.SEEN, height))
 
     def height_of(self, block_hash: bytes) -> int | None:
@@ -224,13 +227,14 @@ class ChainStore:
         return None if raw is None else int.from_bytes(raw, "big")
 
     def place_of(self, transaction: bytes) -> Place | None:
-        """Where a transaction was executed; the index is its receipt leaf's. None where it was not, or not since the
-        window of repetition before `base`."""
+        """Return a transaction's height and receipt index, or None if it is unknown or predates the replay window
+        before `base`.
+        """
         raw = sought(self._store, schema.TRANSACTION + transaction)
         return None if raw is None else place_in(raw)
 
     def seen_since(self, time_ms: int) -> Iterator[SeenAt]:
-        """What blocks with a time after `time_ms` executed, newest first: to fill the window of ids at start."""
+        """Yield the transaction ids of blocks after `time_ms`, newest first, to rebuild the replay window at startup."""
         for key, row in self._store.iterate(schema.SEEN, reverse=True):
             seen = seen_in(key, row)
             if seen.time_ms <= time_ms:
@@ -249,13 +253,13 @@ class ChainStore:
         return known
 
     def set_changes(self, after: int, before: int) -> list[int]:
-        """The heights strictly between whose headers hand over to another validator set, ascending."""
+        """Return the heights strictly between the bounds at which the validator set changes, in ascending order."""
         start = schema.at_height(schema.SET_CHANGE, after + 1)
         heights = (schema.height_in(key) for key, _ in self._store.iterate(schema.SET_CHANGE, start=start))
         return list(itertools.takewhile(lambda height: height < before, heights))
 
     def history_proof(self, height: int, size: int) -> InclusionProof:
-        """That the header at `height` is in the history root over the first `size` headers (the one at height `size`).
+        """Prove that the header at `height` is in the history root of the header at height `size`.
 
         Raises Refused `chain.unknown_height`.
         """
@@ -269,7 +273,7 @@ class ChainStore:
 
     @property
     def state(self) -> StateReader:
-        """State after the tip, whatever the tip is at each call."""
+        """A live view of the state at the current tip."""
         return self._state
 
     @property
@@ -282,8 +286,9 @@ class ChainStore:
         return self._state.at(height)
 
     def prove(self, key: bytes, height: int) -> tuple[bytes | None, TrieProof]:
-        """The value of a key after a height, or None, and the proof of it against that height's state root, which the
-        header at `height + 1` carries. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
+        """Return a key's value after a height, or None, with its proof against the state root in the header at `height
+        + 1`. Raises Refused `chain.height_pruned`, `chain.unknown_height`.
+        """
         return self._state.prove(key, height)
 
     def state_rows(
@@ -305,12 +310,15 @@ class ChainStore:
     def events_of_kinds(
         self, after: Place, limit: int, kinds: Iterable[str]
     ) -> tuple[list[tuple[Place, Event]], Place]:
-        """Of the next `limit` events those of some kinds, and the place of the last of all. Raises as `events`."""
+        """Scan the next `limit` events, and return those of the given kinds with the last scanned position.
+
+        Raises like `events`.
+        """
         self._check_after_base(after)
         return read_events_of_kinds(self._store, after, limit, kinds)
 
     def events_of(self, subject: bytes, after: Place, limit: int) -> list[tuple[Place, Event]]:
-        """As `events`, of one subject (16 bytes)."""
+        """Like `events`, but only for one 16-byte subject id."""
         self._check_after_base(after)
         return read_events_of(self._store, subject, after, limit)
 
@@ -318,7 +326,7 @@ class ChainStore:
         """Close the store below."""
         self._store.close()
 
-    # ---- inside
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     def _at(self, kind: bytes, height: int) -> bytes:
         raw = self._store.get(schema.at_height(kind, height)) if height >= 0 else None
@@ -335,7 +343,7 @@ class ChainStore:
             raise Refused("chain.before_snapshot", f"events are kept after height {self._base}")
 
     def snapshot(self) -> StateSnapshot:
-        """The state after the tip, held still. To be taken between two commits, and closed."""
+        """Take a snapshot of the state at the tip. Call this between commits, and close the result."""
         return self._state.snapshot(self._tip.height)
 
     def _pruned(self, height: int) -> Refused:

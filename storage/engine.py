@@ -1,9 +1,8 @@
-"""The LevelDB binding that is installed here, under one name.
+"""Expose the installed LevelDB binding under one name.
 
-plyvel has wheels for few machines. Elsewhere a fork of it is installed, which makes the same calls and keeps the same
-files, in part under another name: `pyproject.toml` says which goes where, and docs/adr/0048-forks-of-plyvel.md why.
-
-Nothing else imports any of them. Another binding takes its place here; another engine, behind `storage.kv.KeyValue`.
+plyvel has wheels for few platforms. Elsewhere, a compatible fork is installed: `pyproject.toml` selects it, and
+docs/adr/0048-forks-of-plyvel.md explains why. No other module imports a binding. Replace the binding here, or the
+engine behind `storage.kv.KeyValue`.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 try:
-    import plyvel as _binding  # so called by plyvel and by plyvel-ci
+    import plyvel as _binding  # plyvel and plyvel-ci both use this name.
 except ModuleNotFoundError:
     try:
         import plyvel_next as _binding
@@ -25,4 +24,4 @@ DB: Any = _binding.DB
 repair: Any = _binding.repair_db
 Error: Final = _binding.Error
 IOError: Final = _binding.IOError
-"""A kind of `Error`: the disk's, or that the store is in use."""
+"""The subclass of `Error` for disk errors and locked stores."""

@@ -1,8 +1,8 @@
-"""The log of events: what applications are told, by its place in the chain and by whom it concerns.
+"""The event log, indexed by chain position and by subject.
 
-A height's events are written side by side, EVENTS_PER_ROW in a row, and each subject has one row for a height with the
-indexes of its events in it: rows are what a write costs, and a busy height tells thousands of events about few people.
-An event's place (height, index) is its cursor.
+Events are packed EVENTS_PER_ROW to a row, and each subject has one index row per height. Write cost depends on the
+number of rows, and a busy height has thousands of events about few subjects. An event's position (height, index) is
+its cursor.
 """
 
 from __future__ import annotations
@@ -24,25 +24,25 @@ from consilium.storage.kv import KeyValueReader, Write
 EVENTS_PER_ROW: Final = 32
 EVENTS_READ_MAX: Final = 10_000
 EVENT_INDEX_LAST: Final = 2**31 - 1
-"""A cursor with this index is behind every event of its height."""
+"""A cursor with this index comes after every event of its height."""
 STORED_EVENT_BYTES_MAX: Final = EVENT_BYTES_MAX + 1024
 
 _INDEX_BYTES: Final = 4
 _EVENT_HEAD: Final = bytes((0x90 + len(Event.__struct_fields__),))
-"""With what an event's bytes begin: an array of its fields, of which `kind` is the first."""
+"""The prefix of an encoded event: the array header, which `kind` follows."""
 _row_decoder = msgspec.msgpack.Decoder(list[bytes])
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Place:
-    """Where an executed transaction or an event is: its height, and its index there."""
+    """The position of an executed transaction or an event: its height and its index in that block."""
 
     height: int
     index: int
 
 
 def event_writes(height: int, events: Sequence[Event]) -> list[Write]:
-    """The rows of a height's events."""
+    """Return the writes that store and index a height's events."""
     writes: list[Write] = []
     encoded = list(map(codec.encode, events))
     for first in range(0, len(encoded), EVENTS_PER_ROW):
@@ -79,8 +79,9 @@ def read_events(store: KeyValueReader, after: Place, limit: int) -> list[tuple[P
 def read_events_of_kinds(
     store: KeyValueReader, after: Place, limit: int, kinds: Iterable[str]
 ) -> tuple[list[tuple[Place, Event]], Place]:
-    """Of the next `limit` events after a cursor those of some kinds, and the place of the last that was looked at: the
-    cursor itself at the end. What is of another kind is not decoded."""
+    """Scan the next `limit` events, and return those of the given kinds with the last scanned position, or the cursor
+    if there are none left. Other kinds are not decoded.
+    """
     following, upto = _following(after), after
     begins = tuple(_EVENT_HEAD + codec.encode(kind) for kind in kinds)
     start = schema.event_key(following.height, following.index - following.index % EVENTS_PER_ROW)
@@ -107,7 +108,7 @@ def read_events_of_kinds(
 def read_events_of(
     store: KeyValueReader, subject: bytes, after: Place, limit: int
 ) -> list[tuple[Place, Event]]:
-    """As `read_events`, of one subject (16 bytes)."""
+    """Like `read_events`, but only for one 16-byte subject id."""
     found: list[tuple[Place, Event]] = []
     limit = min(limit, EVENTS_READ_MAX)
     held, row = b"", list[bytes]()

@@ -1,7 +1,7 @@
-"""A gate in front of what must not be closed under somebody's feet.
+"""A guard that prevents closing a resource while another thread is using it.
 
-LevelDB frees its memory when it is closed, whoever is reading in another thread: the process would end in the middle of
-an instruction. So every call goes through the gate, and closing waits until those inside are out.
+Closing LevelDB frees its memory even during a read, which would crash the process. Every call therefore enters the
+guard, and closing waits until all calls have left.
 """
 
 from __future__ import annotations
@@ -10,19 +10,22 @@ import threading
 
 
 class Gate:
-    """A context manager for each call; `closed` once nobody may enter."""
+    """A context manager to enter for each call. Once `closed` is set, entering fails."""
 
     __slots__ = ("_inside", "_left", "closed")
 
     def __init__(self) -> None:
         self._left = threading.Condition(threading.Lock())
         self._inside: list[None] = []
-        """An entry for each call. A list changes atomically, and every row that is read passes here: a lock would cost
-        more than the row. Who enters is noted before looking at `closed`, so either sees that or is waited for."""
+        """One entry per active call.
+
+        List operations are atomic, and a lock would cost more than reading a row. A caller registers before
+        checking `closed`, so it either sees the flag or is waited for.
+        """
         self.closed = False
 
     def __enter__(self) -> None:
-        """Raises GateClosed."""
+        """Enter the guard. Raises GateClosed if it is closed."""
         self._inside.append(None)
         if self.closed:
             self.__exit__()
@@ -35,7 +38,7 @@ class Gate:
                 self._left.notify_all()
 
     def close(self) -> None:
-        """Let nobody in any more, and return when nobody is inside. Not from inside: it would wait for itself."""
+        """Reject new calls and wait for active ones. Calling this from inside the guard deadlocks."""
         with self._left:
             self.closed = True
             while self._inside:
@@ -43,4 +46,4 @@ class Gate:
 
 
 class GateClosed(Exception):
-    """Whoever comes too late."""
+    """The guarded resource is already closed."""

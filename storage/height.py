@@ -1,7 +1,4 @@
-"""The rows of one height, and the values that they are read back as.
-
-What belongs to the state (its values, the trie's nodes, undo) is `storage.state`'s, everything else is here.
-"""
+"""Encode and decode the rows of one height. `storage.state` handles state values, trie nodes and undo data."""
 
 from __future__ import annotations
 
@@ -24,10 +21,10 @@ _PLACE: Final = struct.Struct(">QI")
 
 
 class Tip(codec.Wire, frozen=True):
-    """The last committed height, and what the next header says of it.
+    """The last committed height, with the roots that the next header must contain.
 
-    `state_root`, `receipts_root` and `next_validators_hash` (the set of the height after next) follow from its
-    execution; `history` is over all headers up to its own.
+    `state_root`, `receipts_root` and `next_validators_hash` (the set of the height after next) result from its
+    execution. `history` covers all headers up to its own.
     """
 
     height: codec.Uint
@@ -50,7 +47,7 @@ class SeenAt(NamedTuple):
 def height_writes(
     block: Block, batches: Sequence[bytes], outcome: Outcome, update: TrieUpdate, history: MountainRange
 ) -> tuple[list[Write], Tip]:
-    """All rows of a height but its certificate and its state."""
+    """Return a height's writes, except its certificate and state, and the new tip."""
     height, block_hash = block.height, block.hash
     height_bytes = height.to_bytes(8, "big")
     grown, completed = history.grow(merkle.leaf_hash(block_hash))
@@ -85,7 +82,7 @@ def height_writes(
 
 
 def place_in(raw: bytes) -> Place:
-    """Read back what `height_writes` wrote as height and index."""
+    """Decode a stored height and index."""
     return Place(int.from_bytes(raw[:8], "big"), int.from_bytes(raw[8:12], "big"))
 
 

@@ -1,12 +1,10 @@
-"""Which keys the state may hold: a filter in memory, so that a key that is new costs no look into the store.
+"""An in-memory Bloom filter of state keys, so that looking up a new key needs no disk read.
 
-What a transaction asks for and the store does not have are mostly ids that were just drawn at random, and for LevelDB
-an absent key is the dearest: it searches each of its levels in vain. Four bits for each stored key answer instead.
-Where all are set the store is asked; where one is not, the key is not there. So every key that is stored must be noted,
-by whoever stores it, before a reader may expect it.
+Most absent keys are new random ids, and they are the most expensive lookups, because LevelDB searches every level.
+The filter sets four bits per key. Every stored key must be added before a reader can expect it.
 
-Sources: B. H. Bloom, *Space/time trade-offs in hash coding with allowable errors*, 1970; with a key's bits in one word,
-so that it takes one look.
+Source: B. H. Bloom, *Space/time trade-offs in hash coding with allowable errors*, 1970. A key's bits share one
+word, so a check is one memory access.
 """
 
 from __future__ import annotations
@@ -18,30 +16,32 @@ from typing import Final
 
 FILTER_BYTES_MIN: Final = 256 * 1024
 FILTER_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Beyond it the filter fills: it answers ever less often, and never falsely."""
+"""Beyond this size, the filter saturates. False positives increase, but there are no false negatives."""
 WORD_BYTES: Final = 8
-"""There is a word for each key, or the filter doubles. Both halves keep all bits, so after eight doublings one absent
-key in a hundred is looked for in the store."""
+"""The filter doubles to keep one word per key.
+
+Both halves keep all bits, so after eight doublings the false positive rate is one in a hundred.
+"""
 EVERYTHING: Final = b"\xff" * 33
 """Above every hash of a key."""
 
 _LOW: Final = tuple(1 << (byte & 15) | 1 << 16 + (byte >> 4) for byte in range(256))
 _HIGH: Final = tuple(bits << 32 for bits in _LOW)
-"""A key has one bit in each quarter of its word, by two bytes of its path."""
+"""Two bytes of a key's hash select one bit in each quarter of its word."""
 _PLACE: Final = struct.Struct(">26xBBI")
-"""The end of a path says which bits and which word: its beginning is the same all over a range of the store."""
+"""The end of the hash selects the bits and word, because its start is constant within a range of the store."""
 
 
 class KnownKeys:
-    """See the module. Paths are the hashes of keys, 32 bytes. One thread notes; any may ask.
+    """A Bloom filter of 32-byte key hashes, for one writer thread and any number of readers.
 
-    `upto` says how far the paths that were stored before this began are noted; beyond it every key may be there.
+    `upto` marks how far the pre-existing keys have been loaded. Beyond it, any key may be present.
     """
 
     __slots__ = ("_count", "_mask", "_table", "_words_max", "upto")
 
     def __init__(self, bytes_min: int = FILTER_BYTES_MIN, bytes_max: int = FILTER_BYTES_MAX) -> None:
-        """Both are powers of two, and a word at least."""
+        """Both sizes must be powers of two and at least one word."""
         self._words_max = bytes_max // WORD_BYTES
         self._table = array("Q", bytes(bytes_min))
         self._mask = len(self._table) - 1
@@ -50,16 +50,16 @@ class KnownKeys:
 
     def lacks(self, path: bytes) -> bool:
         """Whether the state certainly has no such key."""
-        if path >= self.upto:  # asked first: what another thread notes, it notes before it moves this
+        if path >= self.upto:  # Check this first, because the writer adds keys before it advances `upto`.
             return False
         low, high, number = _PLACE.unpack(path)
-        # The mask is taken before the table: another thread may double it in between, and half of it will do.
+        # Read the mask before the table. If another thread doubles it in between, the first half is still valid.
         bits, word = _LOW[low] | _HIGH[high], number & self._mask
         is_absent: bool = self._table[word] & bits != bits
         return is_absent
 
     def may_have(self, paths: Sequence[bytes]) -> list[int]:
-        """The places of those paths of which `lacks` does not say so. For the thread that notes."""
+        """Return the indexes of the hashes that may be present. Call this only from the writer thread."""
         table, mask, upto = self._table, self._mask, self.upto
         return [
             at
@@ -68,7 +68,7 @@ class KnownKeys:
         ]
 
     def note(self, paths: Sequence[bytes]) -> None:
-        """These are stored now."""
+        """Add key hashes to the filter."""
         self._count += len(paths)
         self.make_room(self._count)
         table, mask = self._table, self._mask
@@ -76,9 +76,9 @@ class KnownKeys:
             table[number & mask] |= _LOW[low] | _HIGH[high]
 
     def make_room(self, keys: int) -> None:
-        """For so many keys in all. The sooner, the fewer bits are doubled."""
+        """Grow the filter for this many keys. Growing early duplicates fewer bits."""
         while len(self._table) < min(keys, self._words_max):
-            # Whatever the further bit of an index is, the key is found: both halves have it.
+            # Both halves keep all bits, so a key is found whatever its new index bit is.
             self._table = self._table + self._table
             self._mask = len(self._table) - 1
 

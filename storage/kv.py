@@ -1,10 +1,10 @@
-"""The small key-value port that everything kept on disk goes through, and a store in memory behind it.
+"""The key-value interface of all stores, and an in-memory implementation.
 
-Keys and values are bytes, keys are ordered as bytes, a write is a batch that happens whole or not at all. A batch
-that is written with `sync` is durable when the call returns, and so is every batch before it. One process, and in it
-one writer at a time; readers are free.
+Keys and values are bytes, ordered bytewise, and each write is an atomic batch. A batch written with `sync` is
+durable on return, as are all earlier ones. A store has one process and one writer at a time, with any number of
+readers.
 
-`MemoryKV` keeps apart what is synced from what is not, so that a simulator can crash it.
+`MemoryKV` tracks which writes are synced, so that a simulator can crash it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Write = tuple[bytes, bytes | None]
 
 
 class KeyValueReader(Protocol):
-    """What can be read of a store, now or as of a snapshot. A store that cannot answer raises InvariantBroken."""
+    """Read access to a store or a snapshot. A failed read raises InvariantBroken."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value under `key`, or None."""
@@ -41,7 +41,7 @@ class Snapshot(KeyValueReader, Protocol):
     """The store as it was when the snapshot was taken, until it is closed. A context manager."""
 
     def close(self) -> None:
-        """Let the store forget what only this snapshot needs."""
+        """Release the snapshot."""
         ...
 
     def __enter__(self) -> Snapshot: ...
@@ -50,32 +50,32 @@ class Snapshot(KeyValueReader, Protocol):
 
 
 class KeyValue(KeyValueReader, Protocol):
-    """A store."""
+    """An ordered key-value store with atomic batch writes."""
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
-        """Write a batch, whole or not at all; durable on return where `sync`, with all batches before it.
+        """Write a batch atomically. With `sync`, it and all earlier batches are durable on return.
 
-        Raises InvariantBroken when the disk fails. It is never tried again: what a failed sync left on the disk is
-        unknown, and stays so. The store refuses every later write.
+        Raises InvariantBroken if the disk fails. The store then rejects all further writes, because the result of a
+        failed sync is unknown.
         """
         ...
 
     def snapshot(self) -> Snapshot:
-        """The store as it is now."""
+        """Take a snapshot of the store."""
         ...
 
     def size_bytes(self, prefix: bytes) -> int:
-        """About how much of the disk the keys under `prefix` take; what was written last may not count yet."""
+        """Estimate the disk usage of the keys under `prefix`. Recent writes may not be counted."""
         ...
 
     def compact(self, prefix: bytes) -> None:
-        """Write what is under `prefix` anew, without what was deleted. Takes long."""
+        """Compact the keys under `prefix`, dropping deleted data. This is slow."""
         ...
 
     def purge(self, prefixes: Sequence[bytes]) -> bool:
-        """See that what was deleted under these prefixes is in none of the store's files any more. Takes long.
+        """Remove deleted data under these prefixes from all of the store's files. This is slow.
 
-        False where somebody who read meanwhile may have kept it alive: then it takes another call.
+        Return False if a concurrent reader may have kept some alive; call it again in that case.
         """
         ...
 
@@ -85,10 +85,10 @@ class KeyValue(KeyValueReader, Protocol):
 
 
 def sought(reader: KeyValueReader, key: bytes) -> bytes | None:
-    """As `reader.get`, for a key among millions that are spread evenly.
+    """Read a key like `reader.get`, without triggering compactions. Use it for millions of evenly spread keys.
 
-    LevelDB counts each `get` that passes a table in vain, and after a thousand merges that table with those below it:
-    some 200 MB of work, which evenly spread keys call for without end. It does not count where an iterator begins.
+    LevelDB counts each `get` that misses a table and compacts it after a thousand, at about 200 MB of work. Evenly
+    spread keys would trigger that endlessly. Iterator seeks are not counted.
     """
     for found, value in reader.iterate(key, limit=1):
         if found == key:
@@ -124,7 +124,7 @@ class _MemoryReader:
             low = max(low, bisect_left(self._keys, start))
         if start is not None and reverse:
             high = min(high, bisect_right(self._keys, start))
-        keys = self._keys[low:high]  # a copy: the store may change under a slow reader
+        keys = self._keys[low:high]  # Copy, because the store may change during iteration.
         if reverse:
             keys.reverse()
         for key in keys if limit is None else keys[:limit]:
@@ -149,7 +149,7 @@ class MemorySnapshot(_MemoryReader):
 
 
 class MemoryKV(_MemoryReader):
-    """A store in memory, for tests and the simulator. `fail_next_write` makes the disk fail once, and so for ever."""
+    """An in-memory store for tests and the simulator. Setting `fail_next_write` makes all further writes fail."""
 
     __slots__ = ("_changing", "_durable", "_failed", "_unsynced", "fail_next_write")
 
@@ -160,7 +160,7 @@ class MemoryKV(_MemoryReader):
         self._unsynced: list[list[Write]] = []
         self._failed = False
         self._changing = Lock()
-        """A snapshot has all of a batch or nothing, whichever thread takes it."""
+        """Makes batches atomic with respect to snapshots in other threads."""
         self.fail_next_write = False
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
@@ -190,14 +190,14 @@ class MemoryKV(_MemoryReader):
             return MemorySnapshot(dict(self._values), list(self._keys))
 
     def size_bytes(self, prefix: bytes) -> int:
-        """All of it counts."""
+        """Return the exact size of the keys and values under `prefix`."""
         return sum(len(key) + len(value) for key, value in self.iterate(prefix))
 
     def compact(self, prefix: bytes) -> None:
-        """Nothing deleted is left."""
+        """Do nothing, because deleted data is not retained."""
 
     def purge(self, prefixes: Sequence[bytes]) -> bool:
-        """Nothing deleted is left."""
+        """Return True, because deleted data is not retained."""
         return True
 
     def crash(self, surviving_writes: int = 0) -> MemoryKV:
@@ -212,7 +212,7 @@ class MemoryKV(_MemoryReader):
         return len(self._unsynced)
 
     def close(self) -> None:
-        """Nothing to let go of."""
+        """Do nothing, because there are no resources to release."""
 
 
 def _replay(values: dict[bytes, bytes], batches: Sequence[Sequence[Write]]) -> None:

@@ -1,13 +1,13 @@
-"""LevelDB behind the key-value port.
+"""The LevelDB implementation of the key-value interface.
 
-LevelDB's defaults forgive too much for a validator: a flipped bit in its log silently drops what follows. So checks
-are paranoid, every read verifies its checksum, and a damaged store is never repaired (a repaired one may have
-forgotten a vote's ground): it is refused at opening, with what to do, and halts the node when it shows later.
-A disk that is full or out of reach is no damage, and has a code of its own (`runtime.disk_errors`).
-Damage is `Refused` at opening only. Once contracts read through the store, a refusal would be taken for a verdict.
+By default, LevelDB silently drops everything after a flipped bit in its log, which is unsafe for a validator.
+Paranoid checks and checksums are therefore enabled, and a corrupt store is never repaired, because that could lose
+data that a vote relied on. A full or unreachable disk is not corruption and has its own code
+(`runtime.disk_errors`).
 
-A cut-off tail of the log looks like a crash and cannot be told from one: that is what the restart rule of
-consensus and the promise file are for.
+Corruption raises `Refused` only at opening. Later it halts the node, because contracts would mistake a `Refused`
+for a verdict. A truncated log is indistinguishable from a crash; the consensus restart rule and the vote log cover
+that case.
 """
 
 from __future__ import annotations
@@ -31,23 +31,28 @@ WRITE_BUFFER_BYTES: Final = 64 * 1024 * 1024
 """Large: with the default of 4 MB, writers stall for a second while tables are written."""
 BLOCK_CACHE_BYTES: Final = 32 * 1024 * 1024
 TABLE_FILE_BYTES: Final = 8 * 1024 * 1024
-"""Small enough for one to stay in level 1, which holds 10 MiB. Where that level is empty, LevelDB flushes each buffer
-straight into it and takes it down by itself. Otherwise four gather in level 0: what they overwrote or deleted ends
-there, and the levels below are written anew once for all four (docs/adr/0085-the-chain-stays-in-leveldb.md)."""
+"""The table size, small enough for one table to stay in level 1 (10 MiB).
+
+If that level were empty, LevelDB would flush each buffer straight into it and compact it alone. Instead, four
+gather in level 0, overwritten data is dropped there, and lower levels are rewritten once for all four
+(docs/adr/0085-the-chain-stays-in-leveldb.md).
+"""
 OPEN_FILES_MAX: Final = 256
 OPEN_FILES_MIN: Final = 74
-"""LevelDB's own least: 64 tables and 10 others. Tables that are open are mapped into memory."""
+"""LevelDB's minimum: 64 tables and 10 other files. Open tables are memory-mapped."""
 BLOOM_FILTER_BITS: Final = 10
 DAMAGED_FILE: Final = "damaged"
-"""In a store's folder, once damage has shown: it may open, and show it again only when the same row is read."""
+"""A marker file that records detected corruption, because the store may still open until the same row is read again.
+"""
 PURGE_PASSES: Final = 2
 PURGE_MARK: Final = b"\xff" * 8
-"""After a prefix: behind every key under it that one purges."""
+"""A suffix that sorts after every key under a purged prefix."""
 
 
 def _give_back(folder: Path) -> None:
-    """Root may look into a store of another user's, and LevelDB writes when it opens one. What it left there is the
-    owner's again, who could not open the store otherwise."""
+    """If running as root, give files that LevelDB created back to the folder's owner, who could not open the store
+    otherwise.
+    """
     if os.geteuid() != 0:
         return
     with suppress(OSError):
@@ -58,7 +63,7 @@ def _give_back(folder: Path) -> None:
 
 
 def _prepare(folder: Path, *, create: bool) -> None:
-    """See that the folder is what the caller takes it for, and make it where it shall be made."""
+    """Check that the folder holds a store, or create it empty if `create` is set."""
     with disk_errors.told(folder):
         found = names_in(folder)
         if create:
@@ -72,7 +77,7 @@ def _prepare(folder: Path, *, create: bool) -> None:
 
 
 def _open(folder: Path, *, create: bool, write_buffer_bytes: int, cache_bytes: int) -> Any:
-    """As a crash left it: what a power loss kept from being written at the end of the log is no damage."""
+    """Open the store, first truncating any unwritten log tail that a power loss left."""
     try:
         return _open_as_is(folder, create, write_buffer_bytes, cache_bytes)
     except Refused as refusal:
@@ -110,7 +115,7 @@ def _open_as_is(folder: Path, create: bool, write_buffer_bytes: int, cache_bytes
 
 
 def text_of(error: Exception) -> str:
-    """The bindings raise with bytes."""
+    """Return an error's message as text. The bindings raise errors with bytes."""
     return " ".join(
         part.decode("utf-8", "replace") if isinstance(part, bytes) else str(part) for part in error.args
     )
@@ -131,7 +136,7 @@ def _closed(folder: Path) -> InvariantBroken:
 
 
 class _Handles(dict[int, Any]):
-    """Iterators and snapshots that are open, by identity; `opened` counts all that ever were."""
+    """The open iterators and snapshots by identity. `opened` counts all that were ever opened."""
 
     __slots__ = ("opened",)
 
@@ -140,7 +145,7 @@ class _Handles(dict[int, Any]):
         self.opened = 0
 
     def note(self, handle: Any) -> None:
-        """One more is open."""
+        """Register an open handle."""
         self.opened += 1
         self[id(handle)] = handle
 
@@ -154,7 +159,7 @@ class _LevelReader:
         self._source = source
         self._gate = gate
         self._handles = handles
-        """Iterators and snapshots that are open: LevelDB must not be closed before them."""
+        """The open iterators and snapshots, which must be closed before LevelDB."""
         self.folder = folder
 
     def get(self, key: bytes) -> bytes | None:
@@ -179,7 +184,8 @@ class _LevelReader:
         try:
             with self._gate:
                 rows = self._source.iterator(
-                    # Every binding finds nothing backwards where the first key below the stop equals the start.
+                    # In every binding, a reverse scan finds nothing if the first key below the stop equals the
+                    # start.
                     start=None if reverse else low,
                     stop=high,
                     include_stop=high_included,
@@ -191,7 +197,7 @@ class _LevelReader:
             try:
                 count = 0
                 while limit is None or count < limit:
-                    # The gate is passed for each row: whoever reads slowly does not keep the store open.
+                    # Enter the guard per row, so that a slow reader does not block closing.
                     with self._gate:
                         row = next(rows, None)
                     if row is None or (reverse and row[0] < prefix):
@@ -243,11 +249,11 @@ class LevelKV(_LevelReader):
         write_buffer_bytes: int = WRITE_BUFFER_BYTES,
         cache_bytes: int = BLOCK_CACHE_BYTES,
     ) -> None:
-        """Open the store in `folder`, or with `create` make one there. A small `write_buffer_bytes` makes small tables,
-        of which few are open.
+        """Open the store in `folder`, or create one with `create`. A small `write_buffer_bytes` gives small tables and
+        fewer open files.
 
-        Raises Refused: `store.missing`, `store.exists` (creating), `store.locked`, `store.corrupt`, and the codes of
-        `runtime.disk_errors`.
+        Raises Refused `store.missing`, `store.exists` (when creating), `store.locked`, `store.corrupt`, and the
+        codes of `runtime.disk_errors`.
         """
         _prepare(folder, create=create)
         self._folder_lock = lock_folder(folder)
@@ -261,7 +267,7 @@ class LevelKV(_LevelReader):
         super().__init__(source, folder, Gate(), _Handles())
         self._write_lock = threading.Lock()
         self._failed = ""
-        """Why nothing is written any more: a code."""
+        """The error code of the failure that stopped all writes."""
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
         with self._write_lock:
@@ -313,8 +319,9 @@ class LevelKV(_LevelReader):
             raise _closed(self.folder) from None
 
     def purge(self, prefixes: Sequence[bytes]) -> bool:
-        """Once would not do: a table of the deepest level that has both a row and its deletion is not written anew by
-        itself. Fresh deletions lie above it, and take it along on their way down."""
+        """Purge in two passes. LevelDB does not rewrite a bottom-level table that holds both a row and its deletion,
+        so new deletion markers above it force the rewrite.
+        """
         still = not self._handles
         opened = self._handles.opened
         for _ in range(PURGE_PASSES):
@@ -322,7 +329,7 @@ class LevelKV(_LevelReader):
             self.write(marks, sync=False)
             for prefix in prefixes:
                 self.compact(prefix)
-        # Whoever read meanwhile may have kept old files open, or old rows alive.
+        # A concurrent reader may have kept old files open or old rows alive.
         return still and not self._handles and opened == self._handles.opened
 
     def check(self) -> int:
@@ -336,7 +343,7 @@ class LevelKV(_LevelReader):
         return count
 
     def close(self) -> None:
-        """Wait for those who read or write just now, then close; whoever comes later is told so."""
+        """Wait for active reads and writes, then close. Later calls raise an error."""
         self._gate.close()
         for handle in self._handles.values():
             handle.close()

@@ -1,9 +1,9 @@
-"""What a power loss leaves at the end of a LevelDB log: room that was given to the file, and never written.
+"""Truncate the allocated but unwritten space that a power loss leaves at the end of a LevelDB log.
 
-Such room reads as zeros. LevelDB takes a log that ends in the middle of a record for a crash, and forgets that record,
-which nobody was told of; but where zeros follow, or stand in the record because the system wrote its pages in another
-order, its paranoid checks call the store damaged. `cut` takes away what was never written, with the record that it is
-in. It touches nothing else: bytes that were changed stay damage, and so does a hole behind which another record begins.
+That space reads as zeros. LevelDB accepts a log that ends mid-record and drops the unacknowledged record. If zeros
+follow the record, or lie inside it because pages were written out of order, its paranoid checks report corruption.
+`cut` removes only that unwritten tail and its record. Altered bytes, and holes that another record follows, remain
+corruption.
 
 Source of the format: github.com/google/leveldb, doc/log_format.md; util/crc32c.h masks the checksum.
 """
@@ -32,7 +32,7 @@ class _Fragment(NamedTuple):
     at: int
     checksum: int
     content: bytes
-    """With the byte of its type before it."""
+    """The fragment's type byte followed by its data."""
 
     @property
     def end(self) -> int:
@@ -56,7 +56,7 @@ def cut(folder: Path) -> int:
 def _cut(path: Path) -> int:
     size = path.stat().st_size
     record: list[_Fragment] = []
-    """The last one, as far as it can be followed."""
+    """The fragments of the last record."""
     with path.open("rb") as file:
         for fragment in _fragments(file):
             if fragment.begins:
@@ -77,7 +77,7 @@ def _cut(path: Path) -> int:
 
 
 def _fragments(file: BinaryIO) -> Iterator[_Fragment]:
-    """Those from the beginning up to the first place that holds none."""
+    """Yield the log's fragments up to the first invalid position."""
     start = 0
     while block := file.read(BLOCK_BYTES):
         at = 0
@@ -91,7 +91,7 @@ def _fragments(file: BinaryIO) -> Iterator[_Fragment]:
 
 
 def _fragment(block: bytes, at: int, start: int) -> _Fragment | None:
-    """The one at a place in a block that begins at `start`."""
+    """Parse the fragment at an offset in the block that begins at `start`."""
     if at + _HEAD.size > len(block):
         return None
     checksum, length, kind = _HEAD.unpack_from(block, at)
@@ -101,13 +101,13 @@ def _fragment(block: bytes, at: int, start: int) -> _Fragment | None:
 
 
 def _is_unwritten(file: BinaryIO, at: int, size: int) -> bool:
-    """Whether zeros stand from there to the end of the page, at least."""
+    """Return whether the file is all zeros from this offset to the end of its page."""
     file.seek(at)
     return not any(file.read(min(size - at, PAGE_BYTES - at % PAGE_BYTES)))
 
 
 def _begins_behind(file: BinaryIO, at: int) -> bool:
-    """Whether a record begins behind a hole: then the hole is in what was written long ago."""
+    """Return whether a record begins after the hole, which means that the hole is in previously written data."""
     start = at - at % BLOCK_BYTES
     file.seek(start)
     at -= start
@@ -137,7 +137,7 @@ def _begins_at(block: bytes, at: int) -> bool:
 
 
 def _has_hole(fragment: _Fragment) -> bool:
-    """Whether one of its pages was never written: systems write whole ones."""
+    """Return whether one of the fragment's pages was never written. Systems write whole pages."""
     begin = fragment.at + _HEAD.size - 1
     first = -begin % PAGE_BYTES
     return any(

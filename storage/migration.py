@@ -1,11 +1,11 @@
-"""From an older format of a store to the present one, in place, and going on where a crash ended it.
+"""Migrate a store to the current format, in place and resumably.
 
-Chain, vault and shares each have a format of their own, and steps of their own: whoever raises a format in
-`storage.schema` adds the step that leads there. So what an older program stored opens, and its backups are restored.
+The chain, vault and share stores each have their own format and steps. Raising a format in `storage.schema`
+requires a new step here, so that old stores and backups stay usable.
 
-A step leads from one format to the next, in batches that each say how far they came. While a store is between two
-formats it carries the newer number, so that no older program takes it for its own, and the row MIGRATING, so that this
-one does not either (`storage.schema.check_format`).
+Each step advances one format, in batches that record their progress. During a step, the store carries the newer
+number so that older programs reject it, and the MIGRATING row so that this one does too
+(`storage.schema.check_format`).
 """
 
 from __future__ import annotations
@@ -28,23 +28,25 @@ HEIGHTS_PER_BATCH: Final = 256
 DELETED_PER_BATCH: Final = 16_384
 
 Progress = Callable[[int, int], None]
-"""How much is done, of how much."""
+"""A progress callback that receives the amount done and the total."""
 
 
 class Batch(NamedTuple):
-    """Writes that belong together, and the height that they reach. In a store without heights, a step counts as it
-    likes: after a crash it goes on from the number after the last one that was written."""
+    """An atomic group of writes, and the height that it reaches.
+
+    A store without heights may use any counter; after a crash, the step resumes at the next number.
+    """
 
     writes: list[Write]
     height: int
 
 
 Step = Callable[[KeyValueReader, int], Iterator[Batch]]
-"""What leads from a format to the next, from a height on."""
+"""A migration to the next format, starting at a given height."""
 
 
 class Kind(NamedTuple):
-    """A kind of store: its present format, and the steps that lead there, by the format that they lead from."""
+    """A store type's current format, and its migration steps keyed by source format."""
 
     format: int
     steps: Mapping[int, Step]
@@ -55,10 +57,10 @@ class Kind(NamedTuple):
 
 
 def migrate(store: KeyValue, progress: Progress = lambda done, total: None, kind: str = "chain") -> list[int]:
-    """Bring a store of a kind (of KINDS) to the present format. Returns the formats that it had on the way, oldest
-    first; none where there was nothing to do.
+    """Migrate a store of a type in KINDS to the current format. Return the formats that it passed through, oldest
+    first.
 
-    Raises Refused `store.newer_format`, `store.older_format` where no step leads from there, `store.corrupt`.
+    Raises Refused `store.newer_format`, `store.older_format` if there is no migration path, or `store.corrupt`.
     """
     formats: list[int] = []
     present, steps = KINDS[kind]
@@ -78,7 +80,7 @@ def migrate(store: KeyValue, progress: Progress = lambda done, total: None, kind
 
 
 def _position(store: KeyValueReader, present: int) -> tuple[int, int] | None:
-    """Which step is next, by the format that it leads from, and from which height on; None where there is none."""
+    """Return the next step's source format and starting height, or None if the store is current."""
     raw = store.get(schema.MIGRATING)
     if raw is not None:
         found = int.from_bytes(raw[:4], "big")
@@ -210,10 +212,10 @@ def _taken_over(store: KeyValueReader, prefix: bytes, version: int, writes: list
 
 
 STEPS: Final[dict[int, Step]] = {1: _side_by_side, 2: _in_place}
-"""Of the chain."""
+"""The chain store's migration steps."""
 KINDS: Final[dict[str, Kind]] = {
     "chain": Kind(schema.STORE_FORMAT, STEPS),
     "vault": Kind(schema.VAULT_FORMAT, {}),
     "shares": Kind(schema.SHARES_FORMAT, {}),
 }
-"""By the name of the store's folder."""
+"""The store types, keyed by folder name."""

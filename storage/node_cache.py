@@ -1,7 +1,7 @@
-"""The trie's nodes in memory: all of them while they fit, and beyond that those that came last.
+"""An in-memory, first-in-first-out cache of trie nodes.
 
-Keys are spread evenly over the trie, so no node of a level is asked for more often than another, and to remember which
-were used gains nothing. What counts is that all of the room is used.
+Keys are spread evenly over the trie, so the nodes of a level are equally popular and tracking recent use gains
+nothing. Only using the full capacity matters.
 """
 
 from __future__ import annotations
@@ -12,25 +12,25 @@ from typing import Final
 from consilium.storage.cache import ENTRY_OVERHEAD_BYTES
 
 EVICTED_PARTS: Final = 256
-"""A cache that is too full gives up one of so many parts more than it must: finding the oldest takes a while."""
+"""Eviction frees an extra 1/EVICTED_PARTS of the capacity, because finding the oldest entries is slow."""
 
 
 class NodeCache:
-    """Nodes by their places. For one thread, which calls `evict` once it has put."""
+    """Trie nodes by position, for one thread. Call `evict` after adding nodes."""
 
     __slots__ = ("_nodes", "bytes_held", "get")
 
     def __init__(self) -> None:
         self._nodes: dict[bytes, bytes] = {}
         self.get = self._nodes.get
-        """The node at a place, or None."""
+        """Returns the node at a position, or None."""
         self.bytes_held = 0
 
     def put_all(self, nodes: Mapping[bytes, bytes | None]) -> None:
-        """Remember nodes in place of earlier ones; None says that none stands there any more."""
+        """Add or replace nodes. A None value removes the node."""
         held, get = self._nodes, self.get
         count, grown = len(held), 0
-        # In one pass: the first look at a place waits for main memory, and one right after it does not.
+        # Use one pass, so that the second access to each entry hits the CPU cache.
         for place, node in nodes.items():
             if node is None:
                 grown -= len(held.pop(place, b""))
@@ -40,7 +40,7 @@ class NodeCache:
         self.bytes_held += grown + (len(held) - count) * ENTRY_OVERHEAD_BYTES
 
     def evict(self, bytes_max: int) -> dict[bytes, bytes]:
-        """Give up the oldest until it holds no more than so much. Returns them."""
+        """Evict the oldest nodes until the cache fits in `bytes_max`, and return them."""
         oldest: dict[bytes, bytes] = {}
         if self.bytes_held > bytes_max:
             for place, node in self._nodes.items():

@@ -1,6 +1,6 @@
-"""Which erasures this institution still has to attest to: noted when they are applied, struck when the ledger has it.
+"""Track the erasures that this institution has applied but not yet attested.
 
-Kept beside the envelopes, so that a crash between the two forgets none.
+They are stored with the envelopes, so that a crash before attestation loses none.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ OWED_READ_MAX: Final = 1_000
 
 
 class OwedErasures:
-    """See the module. One object for a store: it knows how many they are."""
+    """The pending erasure attestations. Use one instance per store, because it caches the count."""
 
     def __init__(self, store: KeyValue) -> None:
         self._store = store
@@ -25,22 +25,22 @@ class OwedErasures:
 
     @property
     def waiting(self) -> int:
-        """How many they are; from memory."""
+        """The number of pending attestations, without disk access."""
         return self._count
 
     def add(self, erasure: bytes) -> None:
-        """Note one (16 bytes); durable on return. Noting again is harmless."""
+        """Durably record a 16-byte erasure id. This is idempotent."""
         with self._lock:
             known = self._noted(erasure)
             self._store.write([(schema.ERASURE_OWED + erasure, b"")], sync=True)
             self._count += 0 if known else 1
 
     def some(self) -> list[bytes]:
-        """Some of them, in order of their ids; all, where there are fewer than OWED_READ_MAX."""
+        """Return up to OWED_READ_MAX pending erasure ids in order."""
         return [key[1:] for key, _ in self._store.iterate(schema.ERASURE_OWED, limit=OWED_READ_MAX)]
 
     def strike(self, erasures: Sequence[bytes]) -> None:
-        """These are attested."""
+        """Remove erasures that have been attested."""
         with self._lock:
             struck = [one for one in dict.fromkeys(erasures) if self._noted(one)]
             if struck:

@@ -1,18 +1,15 @@
-"""What must survive a crash before a vote leaves: the votes cast, and the proposals that they name.
+"""The vote log on disk: the votes cast and the proposals that they reference, synced before any vote is sent.
 
-A folder of its own beside the chain's store, so that a vote never queues behind block writes. Its files are made once,
-at full size, and overwritten in place: a sync then carries a few pages of data and no metadata of the file system.
+It has its own folder, so a vote never queues behind block writes. The vote file is preallocated and overwritten in
+place, so a sync writes a few pages and no file system metadata.
 
-`votes` is a ring of `RING_SLOTS` slots, each twice, in two halves of the file. Save number s goes to slot s modulo
-`RING_SLOTS`, both copies, then one sync. A crash while saving can only damage the slot of the save that never
-returned, which is the oldest one: its vote was never sent. So *both* copies of that one slot may be damaged, and
-nothing else: where another slot has no good copy, the disk has lost what it had synced, and the folder is refused. The
-second copy is what tells a bit flipped in the last save (one copy stays good) from a save cut off (none is complete).
+`votes` is a ring of `RING_SLOTS` slots, duplicated in the two halves of the file. Save number s writes both copies
+of slot s modulo `RING_SLOTS`, then syncs once. A crash can damage only the slot being written, whose vote was never
+sent. If any other slot has no good copy, the disk lost synced data and the folder is rejected. The second copy
+distinguishes a flipped bit in the last save (one copy is good) from a torn save (neither is).
 
-`proposal-0` to `proposal-3` hold one proposal each, with its batches: megabytes, written once and synced *before* any
-save that names it. A proposal that the last save names must be whole; others may be anything.
-
-What a proposal and a vote are is consensus's affair: here they are bytes.
+`proposal-0` to `proposal-3` each hold one proposal with its batches, written once and synced *before* any save that
+references it. Only proposals referenced by the last save must be intact. Votes and proposals are opaque bytes here.
 """
 
 from __future__ import annotations
@@ -49,17 +46,17 @@ VOTES_BYTES_MAX: Final = SLOT_BYTES - _VOTES_HEAD.size - NAMED_MAX * 32 - _CHECK
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """What was promised last: the votes (None: nothing yet), and the proposals they name, by name (32 bytes)."""
+    """The last saved votes (None if there are none), and the proposals that they reference by 32-byte name."""
 
     votes: bytes | None
     proposals: dict[bytes, bytes]
 
 
 class Promises(Protocol):
-    """Where a validator keeps its word. Every method that writes returns only when the bytes are durable."""
+    """A validator's vote log storage. Every write is durable on return."""
 
     def load(self) -> Kept:
-        """What was promised last. Raises Refused `promise.corrupt`."""
+        """Return the last saved entry. Raises Refused `promise.corrupt`."""
         ...
 
     def holds(self, name: bytes) -> bool:
@@ -71,12 +68,12 @@ class Promises(Protocol):
         ...
 
     def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
-        """Make the votes durable, in place of those before. Every proposal in `named` is held by now."""
+        """Durably replace the saved votes. Every proposal in `named` must already be stored."""
         ...
 
 
 class MemoryPromises:
-    """Promises in memory, for the simulator: what a call has returned from survives any crash."""
+    """An in-memory vote log for the simulator, in which every completed write survives a crash."""
 
     __slots__ = ("kept", "votes")
 
@@ -107,10 +104,10 @@ class _Saved:
 
 
 class PromiseStore:
-    """Promises in a folder. Calls block for a sync: make them from a thread.
+    """The vote log in a folder. Calls block on a sync, so use a thread.
 
-    `owner` (32 bytes) says whose word it is, for instance a digest of chain and validator key: a folder of another
-    owner is refused.
+    `owner` is a 32-byte id, such as a digest of the chain id and validator key. A folder with another owner is
+    rejected.
     """
 
     def __init__(self, folder: Path, owner: bytes, *, create: bool = False) -> None:
@@ -154,7 +151,7 @@ class PromiseStore:
         return self._slot_of(name) is not None
 
     def keep(self, name: bytes, proposal: bytes) -> None:
-        """Raises Refused `promise.oversized`, and InvariantBroken when the disk fails."""
+        """Durably store a proposal. Raises Refused `promise.oversized`, or InvariantBroken if the disk fails."""
         if len(proposal) > PROPOSAL_BYTES_MAX or len(name) != 32:
             raise Refused("promise.oversized", f"a proposal of {len(proposal)} bytes")
         with self._lock:
@@ -174,7 +171,9 @@ class PromiseStore:
             self._proposals[slot] = (self._proposal_sequence, name, b"")
 
     def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
-        """Raises Refused `promise.oversized`, and InvariantBroken when the disk fails or a proposal is not held."""
+        """Durably save votes. Raises Refused `promise.oversized`, or InvariantBroken if the disk fails or a proposal
+        is missing.
+        """
         if len(votes) > VOTES_BYTES_MAX:
             raise Refused("promise.oversized", f"votes of {len(votes)} bytes; the limit is {VOTES_BYTES_MAX}")
         with self._lock:
@@ -212,7 +211,7 @@ class PromiseStore:
             raise self._failure from error
 
     def _sync_all(self) -> None:
-        """What a killed process left unsynced is read back below, and said again: so it is synced first."""
+        """Sync whatever a killed process left unsynced, because those votes are about to be read and resent."""
         try:
             for descriptor in self._descriptors:
                 os.fsync(descriptor)
@@ -251,7 +250,7 @@ class PromiseStore:
         return last
 
     def _require_known(self, copies: Sequence[bytes]) -> None:
-        """A newer program's word is sound, and must not be set aside as a damaged one."""
+        """Reject a vote log in a newer format explicitly, so that it is not set aside as damaged."""
         stem, digits = _VOTES_MAGIC[:-1], slice(len(_VOTES_MAGIC) - 1, len(_VOTES_MAGIC))
         versions = {int(one[digits]) for one in copies if one.startswith(stem) and one[digits].isdigit()}
         newest = max(versions, default=0)
@@ -271,13 +270,15 @@ class PromiseStore:
         if hashlib.sha256(raw[:end]).digest() != raw[end : end + _CHECKSUM_BYTES]:
             return None
         if owner != self._owner:
-            raise Refused("promise.wrong_key", f"{self.folder} has the word of another validator or chain")
+            raise Refused(
+                "promise.wrong_key", f"{self.folder} holds the vote log of another validator or chain"
+            )
         at = _VOTES_HEAD.size
         named = tuple(raw[at + 32 * i : at + 32 * i + 32] for i in range(names))
         return _Saved(sequence, raw[at + 32 * names : end], named)
 
     def _read_proposal(self, slot: int, *, with_bytes: bool = False) -> tuple[int, bytes, bytes] | None:
-        """Sequence, name and, where asked for, bytes of the proposal in a slot. None where it is not whole."""
+        """Return a slot's sequence number, name and optionally its proposal, or None if it is incomplete."""
         head = self._read(slot + 1, _PROPOSAL_HEAD.size + _CHECKSUM_BYTES, 0)
         if len(head) < _PROPOSAL_HEAD.size + _CHECKSUM_BYTES:
             return None
@@ -304,7 +305,7 @@ class PromiseStore:
 
 def _check_named(named: Sequence[bytes], held: object) -> None:
     if len(named) > NAMED_MAX or any(name not in held for name in named):  # type: ignore[operator]
-        raise InvariantBroken("votes were to be saved that name a proposal which is not kept")
+        raise InvariantBroken("cannot save votes that reference a proposal which is not kept")
 
 
 def _file_names() -> list[str]:

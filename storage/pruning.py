@@ -1,12 +1,11 @@
-"""Forgetting old blocks, and what stays of them.
+"""Prune old blocks.
 
-Of a pruned height the batches (the transactions themselves), the receipt leaves and the list of ids go, and the
-certificate, unless a receipt has to show it: one that crosses a change of the validator set. What stays: the header,
-the history over all headers, the index of transactions and of events. So a receipt that was issued verifies for ever,
-can still be extended to a newer header, and the accounting of who read what is complete; what cannot be answered any
-more is refused by name (`chain.height_pruned`), never with "unknown".
+Pruning deletes a height's batches, receipt leaves and id list, and its certificate unless the validator set changed
+there. It keeps the header, the header history, and the transaction and event indexes. Issued receipts therefore
+stay valid and extendable, and the accounting of disclosures stays complete. Requests for pruned data fail with
+`chain.height_pruned`, never as unknown.
 
-Heights within the window in which a transaction could be repeated stay, however few are asked to be kept.
+Heights within the replay window are always kept.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from consilium.storage import schema
 from consilium.storage.kv import KeyValueReader, Write
 
 PRUNE_HEIGHTS_MAX: Final = 256
-"""In one write, so that commits never wait long behind it."""
+"""The heights pruned per write, so that commits are not delayed for long."""
 
 
 def lowest_kept(store: KeyValueReader) -> int:
@@ -34,12 +33,12 @@ def base_of(store: KeyValueReader) -> int:
 
 
 def lowest_writes(height: int) -> list[Write]:
-    """Say that heights below `height` are not kept whole."""
+    """Return the write that records `height` as the lowest unpruned one."""
     return [(schema.LOWEST, height.to_bytes(8, "big"))]
 
 
 def prune_writes(store: KeyValueReader, block: Block) -> list[Write]:
-    """What deletes a height's payload, given its block."""
+    """Return the writes that delete a block's payload."""
     height = block.height
     writes: list[Write] = [
         (schema.at_height(schema.LEAVES, height), None),

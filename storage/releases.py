@@ -1,8 +1,8 @@
-"""What a custodian has released and the ledger must be told: written and synced before anything leaves the node.
+"""The custodian's journal of releases to attest, which is synced before any data leaves the node.
 
-A row for each verdict that was obeyed, beside the shares. It has a bit for each place of the verdict's order of
-records, so that a record that is fetched again counts once, and how many the ledger has been told of. A crash between
-the sync and the answer leaves a release that nobody received: the accounting then says too much, never too little.
+The share store has one row per verdict. It holds one bit per record position, so a refetched record counts once,
+and the number of records already attested. A crash between the sync and the response journals a release that was
+never received, so the accounting can over-report but never under-report.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from consilium.storage import schema
 from consilium.storage.kv import KeyValue
 
 PLACES_MAX: Final = 65_536
-"""Records that one verdict opens at most."""
+"""The maximum number of records per verdict."""
 ROWS_MAX: Final = 65_536
-"""Rows that are kept. Beyond, nothing more is released until the ledger has been told, and windows are over."""
+"""The journal's row limit. At the limit, releases stop until rows are attested and their windows have closed."""
 _PLACES_BYTES_MAX: Final = PLACES_MAX // 8
 _ROW_BYTES_MAX: Final = _PLACES_BYTES_MAX + 64
 
@@ -38,9 +38,10 @@ class ReleaseKey:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseNote:
-    """Records that are about to be released on one verdict, by their places in its order.
+    """The records about to be released under one verdict, by position.
 
-    `epoch` is one in which this custodian keeps the compartment; `valid_until` is the end of the verdict's window.
+    `epoch` is an epoch in which this custodian holds the compartment, and `valid_until` is the end of the verdict's
+    window.
     """
 
     key: ReleaseKey
@@ -52,7 +53,7 @@ class ReleaseNote:
 
 @dataclass(frozen=True, slots=True)
 class Untold:
-    """What the ledger does not know yet: how many records were released on a verdict, and when the last of them."""
+    """An unattested release: the number of records released under a verdict, and the time of the last."""
 
     key: ReleaseKey
     epoch: int
@@ -61,7 +62,7 @@ class Untold:
 
 
 class _Row(codec.Wire, frozen=True):
-    """`places` is a little-endian number with a bit for each place; `told` is how many records the ledger knows of."""
+    """A journal row. `places` is a little-endian bitmask of positions, and `told` counts the attested records."""
 
     epoch: codec.Uint
     places: Annotated[bytes, msgspec.Meta(max_length=_PLACES_BYTES_MAX)]
@@ -75,13 +76,16 @@ class _Row(codec.Wire, frozen=True):
 
 
 class ReleaseJournal:
-    """See the module. Methods block for the disk; any thread may call them."""
+    """The thread-safe release journal. Methods block on disk I/O."""
 
     def __init__(self, store: KeyValue) -> None:
         self._store = store
         self._lock = threading.Lock()
         self._untold: dict[ReleaseKey, int] = {}
-        """Since when each is untold (ms, by this clock); of what a start finds, when its last record left."""
+        """The local time in milliseconds since which each verdict is unattested.
+
+        After a restart, it is its last release time.
+        """
         self._count = 0
         for key, raw in store.iterate(schema.RELEASED):
             self._count += 1
@@ -90,7 +94,7 @@ class ReleaseJournal:
                 self._untold[_key_of(key)] = row.released_ms
 
     def note(self, notes: Sequence[ReleaseNote]) -> None:
-        """Remember what is about to leave; durable on return, in one write. Raises Refused `custodian.untold`."""
+        """Durably journal releases in one write. Raises Refused `custodian.untold` if the journal is full."""
         if not notes:
             return
         with self._lock:
@@ -109,17 +113,17 @@ class ReleaseJournal:
 
     @property
     def waiting(self) -> int:
-        """Of how many verdicts the ledger does not know everything yet."""
+        """The number of verdicts with unattested releases."""
         return len(self._untold)
 
     @property
     def waiting_since_ms(self) -> int | None:
-        """When the oldest release left that the ledger does not know, by this clock; None where it knows all."""
+        """The local time of the oldest unattested release, or None if there is none."""
         with self._lock:
             return min(self._untold.values(), default=None)
 
     def untold(self, limit: int) -> list[Untold]:
-        """What to tell next, oldest first, at most `limit`."""
+        """Return up to `limit` unattested releases, oldest first."""
         with self._lock:
             found = []
             for key in list(self._untold)[:limit]:
@@ -128,7 +132,7 @@ class ReleaseJournal:
             return found
 
     def told(self, known: Iterable[Untold]) -> None:
-        """The ledger knows these now. Not synced: what is told again has no effect there."""
+        """Mark releases as attested. This is not synced, because attesting again is idempotent."""
         with self._lock:
             writes = []
             for one in known:
@@ -140,7 +144,7 @@ class ReleaseJournal:
             self._store.write(writes, sync=False)
 
     def forget(self, before_ms: int) -> int:
-        """Drop the rows that are told whole and whose windows ended before that time. Returns how many."""
+        """Delete fully attested rows whose windows ended before this time, and return how many."""
         with self._lock:
             ended = [
                 key
@@ -154,7 +158,7 @@ class ReleaseJournal:
     def _get(self, key: ReleaseKey) -> _Row:
         raw = self._store.get(_key(key))
         if raw is None:
-            raise InvariantBroken("a release that waits to be told is not in its store")
+            raise InvariantBroken("an unattested release is missing from its store")
         return _row(raw)
 
 
@@ -164,12 +168,12 @@ def _merged(raw_row: bytes | None, note: ReleaseNote) -> _Row:
     before = places
     for place in note.places:
         if not 0 <= place < PLACES_MAX:
-            raise ValueError(f"place {place} of {PLACES_MAX}")
+            raise ValueError(f"record position {place} is out of range; the limit is {PLACES_MAX}")
         places |= 1 << place
     raw = places.to_bytes((places.bit_length() + 7) // 8, "little")
     if known is None:
         return _Row(note.epoch, raw, note.released_ms, note.valid_until, 0)
-    # The time is that of the last record that was new: what is fetched again is the same disclosure.
+    # Only new records advance the time, because a refetch is the same disclosure.
     released_ms = known.released_ms if places == before else max(known.released_ms, note.released_ms)
     return msgspec.structs.replace(known, places=raw, released_ms=released_ms)
 
@@ -178,7 +182,7 @@ def _row(raw: bytes) -> _Row:
     try:
         return codec.decode(raw, _Row, _ROW_BYTES_MAX)
     except Refused:
-        raise InvariantBroken("the store of shares holds a release that nobody wrote") from None
+        raise InvariantBroken("the store of shares holds a malformed release row") from None
 
 
 def _key(key: ReleaseKey) -> bytes:

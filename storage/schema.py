@@ -1,8 +1,8 @@
-"""Every key of the stores, with its sentence, and the store's format version. No key is built anywhere else.
+"""The key layout and format versions of all stores. No other module builds keys.
 
-A key starts with one byte that says its kind. Numbers are big-endian, so that keys sort as numbers do; what belongs to
-a height has the height first, so that a block's rows are written side by side, and old ones are found and deleted
-without looking for them. `+` is concatenation.
+A key starts with one byte for its kind. Numbers are big-endian, so keys sort numerically. Per-height keys start
+with the height, so a block's rows are adjacent and old ones can be deleted without a search. `+` means
+concatenation.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from consilium.ledger.trie_nodes import NodeRef
 from consilium.storage.kv import KeyValueReader
 
 STORE_FORMAT: Final = 3
-"""Of the chain's store. It grows with every change that an older program would misread."""
+"""The chain store's format version. Increase it for any change that an older program would misread."""
 
 PROOF_HEIGHTS: Final = 512
-"""State of so many heights below the tip can be read and proved; what leads back further is deleted."""
+"""The number of heights below the tip whose state can be read and proved. Older history is deleted."""
 BRANCH_HEIGHTS_MAX: Final = 64
-"""A branch of the trie is written so many heights after it changed, at the latest."""
+"""The maximum number of heights between a trie branch's change and its write."""
 
 # ---- the chain's store
 FORMAT: Final = b"F"  # -> STORE_FORMAT:u32
@@ -64,7 +64,7 @@ EVENT: Final = (
 )
 SUBJECT: Final = b"l"  # subject:16 + height:u64 -> indexes of its events there, u32 each (local index)
 
-# ---- a chain's store in the making (storage.staging): gone once it is one
+# --- snapshot staging (storage.staging); deleted once the store is complete -------------------------------------------
 SYNC_FORMAT: Final = b"f"  # -> STORE_FORMAT:u32 of the program that began it
 SYNC_PART: Final = b"y"  # nibbles of a prefix, a byte each -> hash:32 + whether it is a branch:u8 + keys:u64
 SYNC_RUNS: Final = b"Y"  # -> [[lowest height, highest]] of the runs of blocks that are here
@@ -79,7 +79,7 @@ CHAIN_KINDS: Final = {
     "history": (HISTORY, VALIDATORS, SET_CHANGE),
     "events": (EVENT, SUBJECT),
 }
-"""What the chain's store is made of, as people are told of it."""
+"""The key prefixes of the chain store, grouped by the categories in disk usage reports."""
 
 # ---- formats 1 and 2 had these (storage.migration)
 OLD_NODE: Final = b"n"  # version:u64 + depth:u8 + packed nibbles -> node of the trie
@@ -102,12 +102,10 @@ TOMBSTONE: Final = b"X"  # digest of an erased envelope:32 -> nothing: it does n
 DELETED: Final = b"D"  # beginning of deleted keys -> nothing: their bytes may still be in the store's files
 ERASURE_OWED: Final = b"A"  # erasure:16 -> nothing: this institution has not attested to it yet
 VAULT_TOTALS: Final = b"S"  # -> envelopes:u64 + their bytes:u64
-LETTER: Final = (
-    b"E"  # digest of a letter:32 -> under which the vault has it:32 + who left it:16 + bytes:u32 + thing
-)
-LETTER_AS: Final = b"I"  # under which the vault has a letter:32 -> nothing
-LETTER_TRIES: Final = b"Q"  # digest of a letter:32 -> what wrong answers for it hash to, 16 bytes each
-LETTERS_OF: Final = b"O"  # institution:16 -> letters that it left:u64 + their bytes:u64
+LETTER: Final = b"E"  # private data digest:32 -> vault digest:32 + depositor:16 + bytes:u32 + state key
+LETTER_AS: Final = b"I"  # vault digest of private data:32 -> nothing
+LETTER_TRIES: Final = b"Q"  # private data digest:32 -> hashes of wrong passcodes, 16 bytes each
+LETTERS_OF: Final = b"O"  # institution:16 -> private data items:u64 + their bytes:u64
 
 
 # ---- a custodian's store of shares
@@ -225,10 +223,10 @@ def check_format(store: KeyValueReader, known: int, key: bytes = FORMAT) -> None
 
 
 def reading_key(sequence: int) -> bytes:
-    """The row of a line of the log of readings."""
+    """Return the key of a local read log entry."""
     return OWN_READING + sequence.to_bytes(8, "big")
 
 
 def reading_of_key(patient: bytes, number: int) -> bytes:
-    """The row that leads from a patient (16 bytes) to a line about them."""
+    """Return the index key of a patient's local read log entry."""
     return OWN_READING_OF + patient + number.to_bytes(8, "big")

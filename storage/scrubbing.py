@@ -1,7 +1,7 @@
-"""What was deleted, and whether its bytes have left the disk.
+"""Remove deleted data from a store's files.
 
-LevelDB keeps deleted bytes until it happens to write their files anew. So whoever deletes what must be gone notes the
-keys in the same batch (`schema.DELETED`), and `scrub` writes these places anew: now, or after a crash.
+LevelDB keeps deleted bytes until it happens to compact them. A caller that must destroy data therefore records the
+keys in the same batch (`schema.DELETED`), and `scrub` compacts those ranges, also after a crash.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from consilium.storage import schema
 from consilium.storage.kv import KeyValue
 
 SCRUB_KEYS_MAX: Final = 256
-"""So many places are written anew one by one; for more, everything of their kinds is."""
+"""The number of ranges compacted individually. Beyond it, all keys of their kinds are compacted."""
 SCRUB_NOTES_MAX: Final = 100_000
 
 
 def scrub(store: KeyValue, kinds: Sequence[bytes]) -> bool:
-    """See that what was noted as deleted, under prefixes of these kinds, is in none of the store's files. Takes long.
+    """Remove data that was recorded as deleted, under these key kinds, from the store's files. This is slow.
 
-    Returns whether nothing is left to do: False where a reader got between, or more was deleted meanwhile.
+    Return False if a concurrent reader interfered or more was deleted in the meantime.
     """
     notes = [key for key, _ in store.iterate(schema.DELETED, limit=SCRUB_NOTES_MAX)]
     if not notes:

@@ -1,6 +1,6 @@
-"""A custodian's shares: sealed parcels by compartment and epoch, in a key-value store of their own.
+"""A custodian's key shares, stored by compartment and epoch in their own key-value store.
 
-The parcels are ciphertext to everybody but the institution, this store included.
+The shares are encrypted for the institution, so this store sees only ciphertext.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ COMPARTMENT_BYTES: Final = 16
 
 
 class ShareVault:
-    """See the module."""
+    """The store of encrypted key shares."""
 
     def __init__(self, store: KeyValue, *, create: bool = False) -> None:
-        """Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`."""
+        """Open the store. Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`."""
         self._store = store
         self._lock = threading.Lock()
         if create:
@@ -30,10 +30,10 @@ class ShareVault:
         self._count = len(kept)
         self._compartments = len({*kept})
         self.changes = 0
-        """Grows with every parcel that comes or goes: whoever counts them knows when to count again."""
+        """A counter that increases whenever a share is added or removed, so that callers can detect changes."""
 
     def put_share(self, compartment: bytes, epoch: int, parcel: bytes) -> None:
-        """Keep a parcel in place of an earlier one; durable on return."""
+        """Durably store a share, replacing any earlier one."""
         key = schema.share_key(compartment, epoch)
         with self._lock:
             fresh = self._store.get(key) is None
@@ -44,21 +44,21 @@ class ShareVault:
             self.changes += fresh
 
     def share(self, compartment: bytes, epoch: int) -> bytes | None:
-        """The parcel of a compartment's epoch."""
+        """Return the encrypted share for a compartment's epoch, or None."""
         return self._store.get(schema.share_key(compartment, epoch))
 
     def places(self, compartment: bytes) -> list[int]:
-        """The epochs of a compartment of which a parcel is kept."""
+        """Return the epochs of a compartment for which a share is stored."""
         prefix = schema.SHARE + compartment
         return [int.from_bytes(key[len(prefix) :], "big") for key, _ in self._store.iterate(prefix)]
 
     def kept(self) -> Iterator[tuple[bytes, int]]:
-        """The compartment and epoch of every parcel that is kept, in order."""
+        """Yield the compartment and epoch of every stored share, in order."""
         for key, _ in self._store.iterate(schema.SHARE):
             yield key[1 : 1 + COMPARTMENT_BYTES], int.from_bytes(key[1 + COMPARTMENT_BYTES :], "big")
 
     def erase(self, compartment: bytes, epoch: int) -> bool:
-        """Delete a parcel for good, durable on return. Whether there was one."""
+        """Durably delete a share, and return whether it existed."""
         key = schema.share_key(compartment, epoch)
         with self._lock:
             known = self._store.get(key) is not None
@@ -69,15 +69,15 @@ class ShareVault:
         return known
 
     def scrub(self) -> bool:
-        """See that the bytes of erased parcels are on no disk any more. Takes long. False: not yet, call again."""
+        """Remove erased shares from disk. This is slow. If it returns False, call it again."""
         return scrub(self._store, (schema.SHARE,))
 
     def share_count(self) -> int:
-        """How many parcels are kept: one for each epoch of a compartment."""
+        """Return the number of stored shares, one per compartment and epoch."""
         return self._count
 
     def compartment_count(self) -> int:
-        """Of how many compartments parcels are kept."""
+        """Return the number of compartments with at least one stored share."""
         return self._compartments
 
     def close(self) -> None:

@@ -1,7 +1,7 @@
-"""The state after one height, held still while the chain goes on: what other nodes are given snapshots from.
+"""A frozen view of the state after one height, from which snapshots are served to other nodes.
 
-A LevelDB snapshot costs nothing to take and a little disk for what later heights overwrite, until it is closed. So
-there are few at a time (node/sync/snapshot_server.py), and each is closed when its last reader is through.
+A LevelDB snapshot is free to take but retains overwritten data until it is closed. Only a few are held
+(node/sync/snapshot_server.py), and each is closed when its last reader finishes.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from consilium.storage.trie import TrieAt
 
 
 class StateSnapshot:
-    """See the module. Any thread may read; whoever reads while it is closed is refused (`snapshot.unknown`)."""
+    """A thread-safe state snapshot. Reading it after it is closed raises Refused `snapshot.unknown`."""
 
     def __init__(self, snapshot: Snapshot, height: int, root: NodeRef | None, nodes: TrieAt) -> None:
         """`root` and `nodes` are of the trie as of this height, read from the same snapshot."""
@@ -40,8 +40,10 @@ class StateSnapshot:
         self._nodes = nodes
 
     def part(self, prefix: bytes) -> Part | None:
-        """What a peer is given for a prefix: all rows below it where they fit, else the branch there. None where the
-        state has nothing there. Raises Refused `snapshot.unknown` once it is closed."""
+        """Return the rows under a prefix if they fit in one part, otherwise its branch, or None if it is empty.
+
+        Raises Refused `snapshot.unknown` once the snapshot is closed.
+        """
         with self._reading():
             if self._root is None:
                 return None if prefix else RowsPart([])
@@ -56,7 +58,7 @@ class StateSnapshot:
             return BranchPart(bitmap, b"".join([child.hash for _, child in children]))
 
     def close(self) -> None:
-        """Let go of it, as soon as nobody reads."""
+        """Release the snapshot once no reader is using it."""
         with self._lock:
             self._closed = True
             if self._readers:
@@ -64,7 +66,10 @@ class StateSnapshot:
         self._snapshot.close()
 
     def _rows(self, prefix: bytes, *, whole: bool) -> list[StateRow] | None:
-        """Every row below a prefix; None where they are too many for a part, unless they are `whole`, a bucket."""
+        """Return the rows under a prefix, or None if they exceed a part's limits.
+
+        A bucket (`whole`) is always returned.
+        """
         start = schema.STATE + packed(prefix)
         found: list[StateRow] = []
         size = 0
@@ -81,7 +86,7 @@ class StateSnapshot:
     def _reading(self) -> Iterator[None]:
         with self._lock:
             if self._closed:
-                raise Refused("snapshot.unknown", f"the one of height {self.height} was let go")
+                raise Refused("snapshot.unknown", f"the snapshot of height {self.height} was released")
             self._readers += 1
         try:
             yield

@@ -1,9 +1,9 @@
-"""A chain's store in the making, from a snapshot: everything that was checked is written at once, so nothing is fetched
-twice after a crash; and nobody can take it for a chain before `finish`, which writes its format and its tip last.
+"""Build a chain store from a snapshot.
 
-Parts of the state are kept with the hash that they have. When the snapshot that was begun with is no longer to be had,
-the parts that a later one shares with it are known by their hashes and stay; the others are replaced. Blocks come from
-the top down, each known by its successor's `parent`, in *runs* that are joined where they meet.
+Verified data is written immediately, so a crash causes no refetching. The store is not a valid chain until `finish`
+writes its format and tip. State parts are stored with their hashes, so those shared with a later snapshot are
+reused. Blocks arrive from the top down, each authenticated by its successor's `parent`, in *runs* that are joined
+where they meet.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Wanted(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """What is here: parts of the state, the keys in them, and blocks."""
+    """The numbers of state parts, keys and blocks fetched so far."""
 
     parts: int
     keys: int
@@ -50,12 +50,12 @@ class Progress(NamedTuple):
 
 
 class Staging:
-    """See the module. One thread at a time."""
+    """A chain store under construction. Use it from one thread at a time."""
 
     def __init__(self, store: KeyValue, genesis: Block, outcome: Outcome) -> None:
-        """Open what was begun, or begin. `outcome` is that of executing genesis.
+        """Start or resume staging. `outcome` is the result of executing genesis.
 
-        Raises Refused `store.older_format`, `store.newer_format` where another program began it.
+        Raises Refused `store.older_format` or `store.newer_format` if another version started it.
         """
         self._store = store
         self._genesis = genesis
@@ -71,7 +71,7 @@ class Staging:
 
     @property
     def progress(self) -> Progress:
-        """How far this is."""
+        """The amount fetched so far."""
         return Progress(self._parts, self._keys, sum(high - low + 1 for low, high in self._runs))
 
     # ---- the state
@@ -87,7 +87,7 @@ class Staging:
         return None if row is None else schema.state_of(row)[1]
 
     def put_branch(self, prefix: bytes, slots: Sequence[int]) -> None:
-        """A checked branch stands at a prefix: forget what an earlier snapshot had in its place."""
+        """Record a verified branch at a prefix, deleting conflicting parts from an earlier snapshot."""
         own = schema.SYNC_PART + prefix
         if self._store.get(own) is not None:
             self._forget(own)
@@ -96,7 +96,7 @@ class Staging:
                 self._clear(prefix + bytes((slot,)))
 
     def put_rows(self, prefix: bytes, checked: CheckedRows) -> None:
-        """All rows below a prefix, checked."""
+        """Store the verified rows under a prefix."""
         self._clear(prefix)
         writes: list[Write] = [
             (schema.STATE + path, schema.state_row(row.key, row.value))
@@ -152,7 +152,7 @@ class Staging:
         return None
 
     def put_run(self, blocks: Sequence[Block]) -> None:
-        """A checked run of blocks, ascending, that ends with the wanted one."""
+        """Store a verified ascending run of blocks that ends with the wanted one."""
         writes: list[Write] = []
         for block in blocks:
             header = block.header
@@ -181,7 +181,7 @@ class Staging:
         known = self._store.get(schema.HEIGHT_OF + block_hash) is not None
         return known or block_hash in (certified.header.hash, self._genesis.hash)
 
-    # ---- the window of repetition
+    # --- the replay window --------------------------------------------------------------------------------------------
 
     def wanted_leaves(self, certified: Certified) -> Iterator[tuple[int, bytes]]:
         """(height, receipts root) of the heights in the window whose receipts are missing, newest first.
@@ -198,7 +198,7 @@ class Staging:
             following = header
 
     def put_leaves(self, heights: Sequence[tuple[int, Sequence[bytes], Sequence[bytes]]]) -> None:
-        """The checked receipt leaves of heights, each with the ids that they name."""
+        """Store the verified receipt leaves and transaction ids of several heights."""
         writes: list[Write] = []
         for height, leaves, ids in heights:
             place = height.to_bytes(8, "big")
@@ -209,12 +209,12 @@ class Staging:
                 writes.append((schema.TRANSACTION + identifier, place + index.to_bytes(4, "big")))
         self._store.write(writes, sync=False)
 
-    # ---- the end
+    # --- finishing ----------------------------------------------------------------------------------------------------
 
     def finish(self, certified: Certified) -> Tip:
-        """Make it a chain's store: all else follows from what is here, and is compared with the header once more.
+        """Durably complete the chain store, after verifying its contents against the certified header again.
 
-        Durable on return. Raises Refused `snapshot.invalid` where a part of it is missing.
+        Raises Refused `snapshot.invalid` if any part is missing.
         """
         if self.wanted_block(certified) is not None or next(self.wanted_leaves(certified), None) is not None:
             raise Refused("snapshot.invalid", "it is not complete")
@@ -258,7 +258,7 @@ class Staging:
         return tip
 
     def _root(self, writes: list[Write]) -> NodeRef | None:
-        """Join the parts to the whole trie: the branches above them are written by this."""
+        """Join the parts into the whole trie, adding the branches above them to `writes`."""
         level: dict[bytes, NodeRef] = {}
         for key, row in self._store.iterate(schema.SYNC_PART):
             level[key[1:]] = schema.part_of(row).subtree

@@ -1,11 +1,10 @@
-"""State on disk: values after the tip, and what leads back to the last `PROOF_HEIGHTS` heights.
+"""The state store: values at the tip, and undo data for the last `PROOF_HEIGHTS` heights.
 
-Values are kept once, as of the tip, under the hash of their key: in the trie's order, so that a range of the trie is a
-range of the store. Each height keeps what it overwrote (its *undo*): a value as of height h is the one that the first
-later height overwrote, else the one that stands. `storage.trie` does the same for the trie. All this costs memory by
-its caches only.
+Values are stored once, under their key's hash, so a range of the trie is a range of the store. Each height records
+the values that it overwrote (its *undo*). The value at height h is in the first later undo that has the key, or
+else is the current one. `storage.trie` does the same for the trie. Only the caches use memory.
 
-Contracts read here, so failures are InvariantBroken, never Refused: a refusal would become a verdict.
+Contracts read from here, so failures raise InvariantBroken. A Refused would become a transaction's verdict.
 """
 
 from __future__ import annotations
@@ -32,16 +31,16 @@ from consilium.storage.trie import Later, Moves, TrieAt, TrieStore, Undo, last_h
 from consilium.storage.waiting import Waiting
 
 NODE_CACHE_BYTES: Final = 256 * 1024 * 1024
-"""Where nobody asks for another size: all nodes over two million keys."""
+"""The default trie cache size, which holds all nodes for two million keys."""
 VALUE_CACHE_BYTES: Final = 64 * 1024 * 1024
 HEIGHTS_CACHED_MAX: Final = 16
-"""So many heights' undo and moves are kept decoded for readers of the past: some 1 MB each of a large block."""
+"""The number of heights whose undo data and moves are cached, at about 1 MB each for a large block."""
 ROW_BYTES: Final = 150
-"""Of a key with its value, about: by which the size of the store says how many there are."""
+"""The approximate size of a state row, used to estimate the number of keys."""
 LEARNT_PER_COMMIT: Final = 2_048
-"""After a start each commit learns so many of the keys that were here before, in some 5 ms, until all are known."""
+"""The number of existing keys that each commit loads into the caches after startup, in about 5 ms."""
 LEARNT_PER_CHANGE: Final = 16
-"""And so many more for each key that it changed: to look one up costs as much as to learn fifty in their order."""
+"""Extra keys loaded per changed key. One random lookup costs as much as scanning fifty keys."""
 
 _MISSING: Final = b"missing"
 _LENGTHS: Final = tuple(bytes((length,)) for length in range(256))
@@ -50,7 +49,7 @@ _T = TypeVar("_T")
 
 
 class _Sorted(NamedTuple):
-    """A block's changes by ascending hash of their keys: asked for three times a block."""
+    """A block's changes sorted by key hash, cached because they are needed three times."""
 
     changes: Sequence[Change]
     paths: list[bytes]
@@ -88,7 +87,7 @@ class StateStore:
 
     @property
     def height(self) -> int:
-        """The height that the state stands after; -1 before genesis."""
+        """The height of the current state, or -1 before genesis."""
         return self._trie.waiting.height
 
     @property
@@ -105,7 +104,7 @@ class StateStore:
         value = self._values.young.get(path, _MISSING)
         if value is not _MISSING:
             return value
-        with self._lock:  # which a commit takes too: what it puts is not overwritten by what stood before
+        with self._lock:  # A commit takes this lock too, so stale values cannot overwrite its own.
             epoch = self._epoch
             value = self._values.get(path, _MISSING)
         if value is _MISSING:
@@ -117,7 +116,7 @@ class StateStore:
         return value
 
     def prepare(self, changes: Sequence[Change]) -> TrieUpdate:
-        """What a block's changes do to the trie. Writes nothing, and may be asked ahead of a decision."""
+        """Compute a block's trie update without writing anything. This may be called before the block is decided."""
         _, paths, ordered = self._sorted(changes)
         values = VALUE_TAG.digests([value for _, value in ordered])
         return trie.apply_sorted(self._trie, self._trie.root, paths, values)
@@ -144,7 +143,7 @@ class StateStore:
         return writes
 
     def committed(self, changes: Sequence[Change], update: TrieUpdate) -> None:
-        """The height's batch is durable: reads see it from now on."""
+        """Update the caches after a height's batch is durable, so that reads see it."""
         _, paths, ordered = self._sorted(changes)
         self._known.note(self._new)
         self._trie.committed(update)
@@ -192,18 +191,20 @@ class StateStore:
 
     @property
     def waiting(self) -> Waiting:
-        """Of the trie, what the store has not: to be asked for before a snapshot of the store is taken."""
+        """A copy of the trie's unwritten branches. Get it before taking a snapshot of the store."""
         return self._trie.waiting.copy()
 
     def trie_at(
         self, height: int, snapshot: KeyValueReader, waiting: Waiting, path: bytes | None = None
     ) -> TrieAt:
-        """The trie as of a height that is kept, from a snapshot of the store and what waited before it was taken;
-        along one path only, where that is given."""
+        """Return the trie at a retained height, from a store snapshot and the unwritten branches copied before it.
+
+        `path` restricts it to one key.
+        """
         return TrieAt(height, snapshot, waiting, Later(self._moves_of, self._undo_of), path)
 
     def snapshot(self, height: int) -> StateSnapshot:
-        """The state after a height that is the tip, held still. To be closed."""
+        """Take a snapshot of the state at the tip's height. The caller must close it."""
         waiting = self.waiting
         held = self._store.snapshot()
         try:
@@ -222,17 +223,20 @@ class StateStore:
 
     @property
     def is_warm(self) -> bool:
-        """Whether all that was stored before this began is learnt."""
+        """Whether all pre-existing keys have been loaded into the key filter."""
         return self._known.upto == EVERYTHING
 
     def learn(self, count: int = LEARNT_PER_COMMIT) -> None:
-        """Note more of the keys that were stored before this began, and their buckets. By one thread at a time with
-        `prepare`, and never between `writes` and `committed`: a key could be missed."""
+        """Load more pre-existing keys and their buckets into the caches.
+
+        Do not run this concurrently with `prepare`, or between `writes` and `committed`, because a key could be
+        missed.
+        """
         found = list(self._store.iterate(schema.STATE, start=schema.STATE + self._known.upto, limit=count))
         paths = [stored[1:] for stored, _ in found]
         self._known.note(paths)
         self._known.upto = paths[-1] if len(paths) == count else EVERYTHING
-        # The bucket that the last run cut is whole in this one, which begins with that run's last row.
+        # Carry over the end of the last run, so that the bucket that it split is complete in this one.
         run = [*self._cut, *found]
         self._cut = [] if self.is_warm else run[-BUCKET_KEYS_MAX - 1 : -1]
         self._trie.learn([stored[1:] for stored, _ in run], [row[1 + row[0] :] for _, row in run])
@@ -281,14 +285,14 @@ class StateAt:
         return self.get_all([key])[0]
 
     def get_all(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """As `get`, of several keys in one look at the store, which costs more than a key does."""
+        """Return the values of several keys from one store snapshot, which costs more than a key lookup."""
         return self._state.values_at(keys, self.height)
 
 
 def _remembered(
     held: dict[int, _T], height: int, source: KeyValueReader, read: Callable[[int, KeyValueReader], _T]
 ) -> _T:
-    """What a height wrote never changes, so it is read once, while it is among the few that are asked for."""
+    """Read a height's immutable data through a small cache."""
     found = held.get(height)
     if found is None:
         found = read(height, source)

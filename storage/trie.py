@@ -1,16 +1,12 @@
-"""The trie on disk: branches that are written late, moves that are written at once, and buckets that need not be.
+"""The state trie on disk, with deferred branch writes and buckets derived from state rows.
 
-A block changes as many branches as keys, and writing them was the dearest part of a commit. So a height writes its
-*moves* only, one row: what each place of the trie had and has now. Changed branches stay in memory until their turn
-comes, at the latest BRANCH_HEIGHTS_MAX heights later, and after a start they are what was written last with the moves
-since. Backwards the same moves lead to the trie as of an earlier height. A bucket need not be kept at all: the state's
-rows are in the trie's order, so a bucket is read off a short range of them.
+Writing branches used to dominate commit time. Each height now writes one row of *moves*: the old and new hash at
+each changed position. Dirty branches stay in memory for up to BRANCH_HEIGHTS_MAX heights (`storage.waiting`), and
+are recovered at startup by replaying the moves. Reversing the moves gives the trie at an earlier height.
 
-Reading it off takes a look into each level of the store, and a state that the cache does not hold has it read for
-nearly each key that changes. So buckets that the cache gives up go to a ring on the disk (`storage.bucket_ring`). Its
-parent's branch has a bucket's hash, and what differs from that is not believed.
-
-Memory: the cache, and the branches that wait (`storage.waiting`).
+Buckets are not stored, because the state rows are in trie order and a short range scan rebuilds one. That scan
+touches every LevelDB level, so evicted buckets go to an on-disk ring (`storage.bucket_ring`) and are verified
+against their parent's hash when read.
 """
 
 from __future__ import annotations
@@ -36,10 +32,12 @@ from consilium.storage.node_cache import NodeCache
 from consilium.storage.waiting import Waiting, WaitingBranches
 
 BRANCHES_OF_CACHE: Final = 2
-"""Branches take one of so many parts of the cache at most, and buckets all that they leave: a key has 2 to 38 bytes in
-branches, by how full buckets are, and 70 to 150 in its bucket. But a branch that is missing comes from the store."""
+"""Branches use at most 1/BRANCHES_OF_CACHE of the cache, and buckets the rest.
+
+A key takes 2 to 38 bytes in branches and 70 to 150 in its bucket, but a missing branch must be read from the store.
+"""
 OLD_BUCKETS_PER_COMMIT: Final = 512
-"""So many rows of `schema.BUCKET` go with each height, until there are none."""
+"""The number of obsolete `schema.BUCKET` rows deleted per height."""
 
 Moves = Mapping[bytes, bytes]
 
@@ -55,7 +53,7 @@ class Undo(NamedTuple):
 
 
 class Later(NamedTuple):
-    """How to read what heights changed: by height, and the source to read it from."""
+    """The functions that read a height's moves and undo data from a given source."""
 
     moves: Callable[[int, KeyValueReader], Moves]
     undo: Callable[[int, KeyValueReader], Undo]
@@ -67,7 +65,7 @@ class TrieStore:
     def __init__(
         self, store: KeyValue, proof_heights: int, cache_bytes: int, ring: BucketRing | None
     ) -> None:
-        """Takes up the branches that were not written. Raises InvariantBroken where they do not fit the roots."""
+        """Recover the unwritten branches. Raises InvariantBroken if they do not match the roots."""
         self._store = store
         self._ring = ring
         self._cache_bytes = cache_bytes
@@ -76,16 +74,16 @@ class TrieStore:
         row = store.get(schema.at_height(schema.ROOT, height)) if height >= 0 else b""
         self.root = schema.root_of(row or b"")
         self._old_buckets: bytes | None = schema.BUCKET
-        """From which key on the store may have such rows."""
+        """The key from which obsolete bucket rows may remain."""
         self.waiting = WaitingBranches(
             min(schema.BRANCH_HEIGHTS_MAX, proof_heights), Waiting(height, self._recovered(height))
         )
         self._written = height
 
-    # ---- as of the tip, for whoever applies blocks
+    # --- at the tip, for the thread that applies blocks ---------------------------------------------------------------
 
     def branch(self, key: bytes) -> bytes:
-        """The branch at a place. Raises InvariantBroken."""
+        """Return the branch at a position. Raises InvariantBroken."""
         node = self._branches.get(key)
         if node is None:
             waits = self.waiting.get(key, _MISSING)
@@ -96,11 +94,11 @@ class TrieStore:
         return node
 
     def bucket(self, key: bytes) -> bytes:
-        """The bucket at a place. Raises InvariantBroken."""
+        """Return the bucket at a position. Raises InvariantBroken."""
         return self._buckets.get(key) or self._kept_bucket(key) or _bucket_in(self._store, key, {})
 
     def _kept_bucket(self, key: bytes) -> bytes | None:
-        """The bucket as the cache gave it up, unless it has changed since."""
+        """Return the bucket from the on-disk ring, if it still matches its parent's hash."""
         node = None if self._ring is None else self._ring.get(key)
         if node is None or self.root is None:
             return None
@@ -127,7 +125,7 @@ class TrieStore:
         return writes
 
     def committed(self, update: TrieUpdate) -> None:
-        """The batch with what `writes` gave last is durable."""
+        """Update the caches after the batch from the last `writes` call is durable."""
         self.root = update.root
         self.waiting.committed(self._written, update.branches)
         self._branches.put_all(update.branches)
@@ -135,7 +133,7 @@ class TrieStore:
         self._evict()
 
     def learn(self, paths: Sequence[bytes], values: Sequence[bytes]) -> None:
-        """Take in the buckets over a run of the state's rows, but for those that the run cuts."""
+        """Cache the buckets that lie entirely within a run of state rows."""
         if self.root is None or not paths:
             return
         pairs = list(map(bytes.__add__, paths, VALUE_TAG.digests(values)))
@@ -190,12 +188,11 @@ class TrieStore:
 
 
 class TrieAt:
-    """The trie as of a height, read from a snapshot of the store, for `ledger.trie`.
+    """A `ledger.trie` node reader for a past height, backed by a store snapshot.
 
-    `waiting` is from before the snapshot was taken. A place that no later height moved holds what stands now.
-
-    Hundreds of heights may lie between, of a megabyte each. Where one `path` (a key's hash) is all that will be asked,
-    what lies along it is all that is kept of their moves; what they overwrote is read one height at a time.
+    `waiting` must be copied before the snapshot is taken. A position that no later height changed has its current
+    node. There may be hundreds of later heights of a megabyte each, so with `path` only the moves along that key
+    are kept, and undo data is read one height at a time.
     """
 
     __slots__ = ("_above", "_forth", "_later", "_snapshot", "_undo", "_waiting")
@@ -212,7 +209,7 @@ class TrieAt:
         self._forth = [_along(path, later.moves(above, snapshot)) for above in since]
 
     def branch(self, key: bytes) -> bytes:
-        """The branch at a place. Raises InvariantBroken."""
+        """Return the branch at a position. Raises InvariantBroken."""
         node = self._waiting.get(key, _MISSING)
         if node is _MISSING:
             node = _branch_in(self._snapshot, key)
@@ -236,7 +233,7 @@ class TrieAt:
         return node
 
     def bucket(self, key: bytes) -> bytes:
-        """The bucket at a place. Raises InvariantBroken."""
+        """Return the bucket at a position. Raises InvariantBroken."""
         before: dict[bytes, bytes | None] = {}
         low, high = _bounds(key)
         for above in self._above:
@@ -260,7 +257,10 @@ def read_moves(height: int, source: KeyValueReader) -> Moves:
 
 
 def _along(path: bytes | None, moves: Moves) -> Moves:
-    """The moves below the branches on a path. Where a branch changed, so did what its parent says of it."""
+    """Filter moves to the children of the branches on a path.
+
+    A changed branch always appears in its parent's moves.
+    """
     if path is None:
         return moves
     found: dict[bytes, bytes] = {}
@@ -297,7 +297,7 @@ def _bounds(key: bytes) -> tuple[bytes, bytes]:
 
 
 def _bucket_in(source: KeyValueReader, key: bytes, before: Mapping[bytes, bytes | None]) -> bytes:
-    """The bucket over the state's rows at a place, with some values as they were before."""
+    """Rebuild the bucket at a position from state rows, using the earlier values in `before`."""
     low, high = _bounds(key)
     beyond = schema.STATE + high
     values: dict[bytes, bytes] = {}

@@ -1,8 +1,7 @@
-"""Checking a whole store against itself: for a backup that was restored, and for an operator who asks.
+"""Verify a whole chain store, after a restore or on the operator's request.
 
-Everything is recomputed that a root commits to: the headers follow each other from genesis to the tip, a quorum sealed
-the tip, and the values of the state give the tip's state root. It reads every row, so it takes long; memory is
-bounded by the largest sixteenth of a sixteenth of the state.
+It checks the header chain from genesis, the tip's certificate, and the state root. It reads every row, so it is
+slow. Memory is bounded by the largest 1/256 of the state.
 """
 
 from __future__ import annotations
@@ -27,13 +26,16 @@ from consilium.storage.chain import ChainStore
 
 PROGRESS_EVERY = 4_096
 ANY_KEY = b"\x00"
-"""A proof of any key, there or not, leads to the root of its height."""
+"""An arbitrary key. Its proof leads to the state root whether or not the key exists."""
 
 
 def check_chain(
     chain: ChainStore, genesis: Header, progress: Callable[[int, int], None] = lambda done, total: None
 ) -> None:
-    """Raises Refused `store.wrong_chain`, `store.corrupt`. `progress(done, total)` counts headers and rows of state."""
+    """Verify the chain store, reporting `progress(done, total)` in headers.
+
+    Raises Refused `store.wrong_chain`, `store.corrupt`.
+    """
     tip = chain.tip
     if chain.header(0) != genesis:
         raise Refused("store.wrong_chain", "its first block is not this network's genesis")
@@ -73,7 +75,7 @@ def _pairs(chain: ChainStore) -> Iterator[bytes]:
 
 
 class _Subtree(NamedTuple):
-    """`pairs` while they would fit a bucket, else empty: then there is `hash` of a branch."""
+    """A subtree during root computation. It has `pairs` if they fit in a bucket, and otherwise a branch `hash`."""
 
     keys: int
     pairs: bytes

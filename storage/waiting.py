@@ -1,8 +1,8 @@
-"""The trie's branches that changed since they were written, and whose turn it is to be.
+"""Track the trie's dirty branches and schedule their writes.
 
-A branch belongs to one of TURNS groups by its place, and the groups are written one after the other, by height. A start
-finds again what the last BRANCH_HEIGHTS_MAX heights changed, and no more: so every program that opens a store must give
-a branch the same turn, or one could wait longer than that across an upgrade.
+A branch's position assigns it to one of TURNS groups, which are written in rotation by height. Recovery replays
+only the last BRANCH_HEIGHTS_MAX heights, so every version must use the same assignment, or a branch could stay
+dirty for too long across an upgrade.
 """
 
 from __future__ import annotations
@@ -15,25 +15,28 @@ from consilium.ledger import trie_nodes
 from consilium.ledger.trie_proof import DEPTH_MAX
 
 WAITING_BRANCHES_MAX: Final = 98_304
-"""Some 60 MB, mostly the cache's own, and all that lies above fifteen million keys; beyond that all are written."""
+"""The limit of dirty branches, beyond which all are written.
+
+It covers fifteen million keys in about 60 MB, mostly shared with the cache.
+"""
 TURNS: Final = 8
 
 Branches = Mapping[bytes, bytes | None]
-"""By their places; None where none stands any more."""
+"""Branches by position, with None for a deleted one."""
 
 
 class Waiting(NamedTuple):
-    """Branches that wait, as of a height."""
+    """The dirty branches at a height."""
 
     height: int
     branches: Branches
 
 
 class WaitingBranches:
-    """See the module. One thread commits; any may ask for a `copy`."""
+    """The dirty branches, grouped by their write turn. One thread commits, and any may call `copy`."""
 
     def __init__(self, heights: int, found: Waiting) -> None:
-        """No branch waits for more than `heights`."""
+        """No branch stays dirty for more than `heights` heights."""
         self._stride = max(1, heights // TURNS)
         self._groups: list[dict[bytes, bytes | None]] = [{} for _ in range(heights // self._stride)]
         self._lock = threading.Lock()
@@ -42,11 +45,11 @@ class WaitingBranches:
         self._add(found.branches)
 
     def get(self, place: bytes, missing: bytes) -> bytes | None:
-        """What waits at a place, or `missing` itself."""
+        """Return the dirty branch at a position, or `missing`."""
         return self._groups[self._turn_of(place)].get(place, missing)
 
     def due(self, height: int, changed: Branches) -> Branches:
-        """What the next height writes, which changes these."""
+        """Return the branches to write at this height, given its changes."""
         due: dict[bytes, bytes | None] = {}
         if turns := self._turns_at(height, changed):
             for turn in turns:
@@ -55,7 +58,7 @@ class WaitingBranches:
         return due
 
     def committed(self, height: int, changed: Branches) -> None:
-        """The height is in the store, with what was `due`."""
+        """Record a height's changes, and clear the branches that it wrote."""
         turns = self._turns_at(height, changed)
         with self._lock:
             self._add(changed)
@@ -64,7 +67,7 @@ class WaitingBranches:
             self.height = height
 
     def copy(self, path: bytes | None = None) -> Waiting:
-        """All that waits, or what does along a path (a key's hash)."""
+        """Return a copy of all dirty branches, or of those along a key hash's path."""
         branches: dict[bytes, bytes | None] = {}
         with self._lock:
             if path is None:

@@ -171,11 +171,11 @@ class Institution:
         running = {
             **self.custody.parts(),
             "oversight": self.oversight.run,
-            "passing of letters": self.letters.run,
-            "sweeping of letters": self._letter_sweep.run,
+            "private data forwarding": self.letters.run,
+            "private data sweep": self._letter_sweep.run,
         }
         if self._committer is not None:
-            running["readings committer"] = self._committer.run
+            running["local read log committer"] = self._committer.run
         return running
 
     def _clear(self) -> None:

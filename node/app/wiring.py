@@ -559,23 +559,23 @@ class _Node:
         """Return the supervised tasks that run outside consensus."""
         parts: dict[str, _Part | None] = {
             "institution's wallet": self._parts.wallet,
-            "list of what ends": self._ending,
+            "expiry watch": self._ending,
             "checker": self._checker,
             "rule watch": self._rule_watch,
             "evidence reporter": self._reporter,
             "joining": self._joining,
-            "reception of newcomers": self._reception,
-            "way into the network": self._on_the_way,
+            "invitation handler": self._reception,
+            "admission poller": self._on_the_way,
         }
         beside: dict[str, Callable[[], Awaitable[None]]] = {
             name: part.run for name, part in parts.items() if part is not None
         }
         beside |= self._institution.parts()
-        beside["names of members"] = self._read_names
-        beside["passing of calls"] = self._calls.run
-        beside["measuring of the event loop"] = self._sample_lag
+        beside["member names"] = self._read_names
+        beside["call forwarding"] = self._calls.run
+        beside["event loop monitor"] = self._sample_lag
         if self._reloads is not None:
-            beside["reading of the configuration"] = partial(self._reloads.run, self._reload)
+            beside["configuration reload"] = partial(self._reloads.run, self._reload)
         return beside
 
     async def _read_names(self) -> None:
@@ -636,16 +636,16 @@ class _Node:
             with own_threads(AGREEMENT):
                 await self._restart.handle(peer, kind, body)
         elif kind in ENVELOPE_KINDS:
-            with self._supervisor.apart("serving of envelopes", MEANT_FOR_PEERS):
+            with self._supervisor.apart("envelope serving", MEANT_FOR_PEERS):
                 await self._custody.handle(peer, kind, body)
         elif kind in LETTER_KINDS:
-            with self._supervisor.apart("letters from peers", MEANT_FOR_PEERS):
+            with self._supervisor.apart("private data requests from peers", MEANT_FOR_PEERS):
                 self._institution.letters.handle(peer, kind, body)
         elif kind in CALL_KINDS:
             with self._supervisor.apart("calls from peers", MEANT_FOR_PEERS):
                 self._calls.handle(peer, kind, body)
         elif kind in SNAPSHOT_KINDS:
-            with self._supervisor.apart("serving of snapshots", MEANT_FOR_PEERS), own_threads("snapshots"):
+            with self._supervisor.apart("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
                 await self._snapshots.handle(peer, kind, body)
         else:
             if kind == Kind.TIP:
@@ -656,7 +656,7 @@ class _Node:
     def _break(self, broken: InvariantBroken) -> None:
         """Handle a fault raised while serving a request. Only an inconsistency halts the node."""
         if not is_contradiction(broken):
-            self._supervisor.failed("reading of the chain", broken)
+            self._supervisor.failed("chain reads", broken)
         elif not self._broken.done():
             self._broken.set_exception(broken)
 
@@ -673,7 +673,7 @@ class _Node:
     def _committed(self, commit: Commit) -> None:
         """Notify the node's components of a committed block."""
         apart = partial(self._supervisor.apart, passes=(InvariantBroken,))
-        with apart("waiting for commits"):
+        with apart("commit notification"):
             self._submissions.committed(commit)
         if may_change_members(commit):
             self._admit_members()
@@ -682,7 +682,7 @@ class _Node:
             self._standing.look()
             if self._joining is not None:
                 self._joining.members_changed()
-        with apart("snapshots for others"):
+        with apart("snapshot creation"):
             self._snapshots.committed(commit)
         self._broadcasts.committed()
         with apart("metrics"):

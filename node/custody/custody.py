@@ -192,7 +192,7 @@ class Custody:
         if self._release_reporter is not None:
             parts["release reporter"] = self._release_reporter.run
         if self.custodian is not None:
-            parts["count of shares"] = self._readable_alone.run
+            parts["share counter"] = self._readable_alone.run
         return parts
 
 

@@ -71,8 +71,8 @@ class ReleaseReporter:
     async def run(self) -> None:
         """Attest pending releases and prune old journal rows, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._tell_all(), name="telling releases")
-            group.create_task(self._forget(), name="forgetting releases")
+            group.create_task(self._tell_all(), name="release attestation")
+            group.create_task(self._forget(), name="release journal pruning")
 
     async def _tell_all(self) -> None:
         failures = 0

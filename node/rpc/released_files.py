@@ -1,11 +1,10 @@
-"""Records of any size for readers: an envelope in pieces, and the partial that opens it in a header.
+"""Stream a released record of any size: its envelope in the body, and its partial decryption in a header.
 
     GET /release/{transaction}/{operation}/{record}     with `Range: bytes=N-` or `bytes=N-M`
 
-The header `Consilium-Signature` is what `custodian.release` takes as `signature`, `Consilium-Partial` what that answers
-as `partials`, both in hex. Everything is decided as there, for each request anew: who goes on with a download asks
-under the same decision, and gets no more once that has ended. Anybody may ask, so a download takes little: a piece in
-memory, and one of RELEASES_AT_ONCE places.
+The headers `Consilium-Signature` and `Consilium-Partial` carry the `signature` and `partials` of `custodian.release` in
+hex. Every request is authorised separately, so a resumed download fails once the decision has expired. The route needs
+no token, so each download is limited to one chunk in memory and one of RELEASES_AT_ONCE slots.
 
 Source: RFC 9110, section 14 (ranges).
 """
@@ -27,7 +26,7 @@ from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore
 
 RELEASE_PATH: Final = "/release/{transaction:[0-9a-f]{64}}/{operation:[0-9]{1,4}}/{record:[0-9a-f]{32}}"
 RELEASES_AT_ONCE: Final = 64
-"""Downloads at a time. One more is refused at once, and may come back."""
+"""The limit of concurrent downloads. Further requests are rejected and may retry."""
 SIGNATURE_CHARS: Final = 128
 
 Release = Callable[[bytes, int, bytes, bytes], Awaitable[ReleasedFile]]
@@ -35,7 +34,7 @@ _log = structlog.get_logger("consilium.streams")
 
 
 class ReleasedFiles:
-    """Hands out what `release` (that of the service) allows."""
+    """The HTTP route that streams the records that `release` allows."""
 
     def __init__(
         self, release: Release, vault: EnvelopeStore, on_broken: Callable[[InvariantBroken], None]
@@ -47,7 +46,7 @@ class ReleasedFiles:
 
     @property
     def routes(self) -> tuple[Route, ...]:
-        """What the RPC's server serves."""
+        """The routes to add to the RPC server."""
         return (Route("GET", RELEASE_PATH, self._get, is_public=True),)
 
     async def _get(self, request: web.Request) -> web.StreamResponse:
@@ -85,9 +84,9 @@ class ReleasedFiles:
 
 
 def part_of(vault: EnvelopeStore, envelope: bytes, start: int, end: int) -> Iterator[bytes]:
-    """Bytes of an envelope, unchecked: the reader holds each chunk against its tag, and all of them against the anchor.
+    """Yield a byte range of an envelope without verifying it. The reader verifies each chunk's tag and the anchor.
 
-    Raises Refused where the envelope is erased meanwhile: a broken connection then tells.
+    Raises Refused if the envelope is erased during the download, which aborts the connection.
     """
     while start < end:
         number, offset = divmod(start, PIECE_BYTES)
@@ -106,17 +105,17 @@ def _signature(request: web.Request) -> bytes:
     except ValueError:
         pass
     raise Refused(
-        "custodian.bad_signature", f"the header {SIGNATURE_HEADER} has {SIGNATURE_CHARS} hex digits"
+        "custodian.bad_signature", f"the header {SIGNATURE_HEADER} must have {SIGNATURE_CHARS} hex digits"
     )
 
 
 def _range(request: web.Request, size: int) -> tuple[int, int]:
-    """What is wanted of the envelope. Raises Refused `rpc.invalid_params` for what is no part of it."""
+    """Return the requested byte range. Raises Refused `rpc.invalid_params` if it is outside the envelope."""
     try:
         wanted = request.http_range
     except ValueError:
         wanted = slice(-1, None)
     start, end = wanted.start or 0, min(size, wanted.stop or size)
     if not 0 <= start < end:
-        raise Refused("rpc.invalid_params", f"Range: of an envelope of {size} bytes")
+        raise Refused("rpc.invalid_params", f"Range: not satisfiable for an envelope of {size} bytes")
     return start, end

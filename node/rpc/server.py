@@ -1,11 +1,10 @@
-"""The node's face over HTTP: JSON-RPC 2.0 at `/rpc` (POST, or a WebSocket), `/livez`, `/healthz`, `/metrics`.
+"""The node's HTTP server: JSON-RPC 2.0 at `/rpc` (POST or WebSocket), `/livez`, `/healthz` and `/metrics`.
 
-Everything from outside is bounded before it is looked at: connections (`entrance`, `clients`), time to the first
-headers, bytes and time of a body, messages, requests in flight. Three things keep a web page in the institution's own
-browser from using the node behind its user's back: a body must be `application/json` (a cross-site form cannot say
-so), an `Origin` must be this node's own, whose pages are the portal's, or on the list, and the `Host` must be an IP
-address, a loopback name or on the list, which defeats a foreign name that was made to resolve here. Privileged methods
-need the bearer token even on loopback: other users share it.
+All input is bounded before it is processed: connections (`entrance`, `clients`), time to the first headers, body
+size and time, messages, and requests in flight. Three checks stop a web page in the institution's browser from
+using the node. The body must be `application/json`, which a cross-site form cannot send. `Origin` must be this
+node's or on the allowlist. `Host` must be an IP address, a loopback name or on the allowlist, which defeats DNS
+rebinding. Privileged methods need the bearer token even on loopback, because other users share it.
 
 Source: fetch.spec.whatwg.org (CORS); RFC 9110 (HTTP), RFC 6455 (WebSocket), RFC 6750 (bearer tokens).
 """
@@ -56,10 +55,10 @@ SHUTDOWN_TIMEOUT_S: Final = 5.0
 BUSY_RETRY_MS: Final = 1_000
 PREFLIGHT_AGE_S: Final = 600
 ORIGIN: Final = web.RequestKey("origin", str)
-"""Under which a request keeps that of the page that sent it, once it was found on the list."""
+"""The request key that holds an allowlisted cross-origin `Origin`."""
 LOOPBACK_NAMES: Final = frozenset({"localhost", "ip6-localhost"})
 PROBES: Final = frozenset({"/livez", "/healthz"})
-"""What monitors ask: answered whoever asks, by whatever name, and however many are connected."""
+"""The health probe paths, which bypass the host, origin and connection limit checks."""
 
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -159,7 +158,7 @@ class RpcServer:
         self._dispatcher.batch_requests_max = section.batch_requests_max
 
     def _show(self, certificate: Certificate | None) -> None:
-        """Let newcomers in with it; None for plain HTTP."""
+        """Use this certificate for new connections, or plain HTTP if it is None."""
         if self._watching is not None:
             self._watching.cancel()
         self._certificate, self._watching = certificate, None
@@ -169,7 +168,9 @@ class RpcServer:
             self._entrance.certificate = certificate
 
     def status(self) -> dict[str, Any]:
-        """What it says of itself: `connections`, and `certificate`: why the files as they stand are not shown."""
+        """Return the number of `connections`, and in `certificate` any reason why the certificate files are not in
+        use.
+        """
         server = self._runner.server if self._runner is not None else None
         return {
             "connections": len(server.connections) if server is not None else 0,
@@ -193,7 +194,7 @@ class RpcServer:
 
     @web.middleware
     async def _guard(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
-        """Who may speak at all: see the module's theory."""
+        """Apply the connection limit and the host and origin checks to every request."""
         if self._entrance is not None:
             self._entrance.heard(request.protocol)
         server = self._runner.server if self._runner is not None else None
@@ -207,7 +208,7 @@ class RpcServer:
             return await self._checked(request, handler)
 
     def _client(self, request: web.Request) -> Client | None:
-        """Who asks; None where there is no place for them."""
+        """Return the request's client, or None if no connection slot is available."""
         protocol, transport = request.protocol, request.transport
         return self._clients.enter(
             protocol,
@@ -228,7 +229,7 @@ class RpcServer:
         return await self._written(request, await handler(request))
 
     async def _written(self, request: web.Request, response: web.StreamResponse) -> web.StreamResponse:
-        """Write the response out within its time: a client that does not read holds memory no longer."""
+        """Write the response with a timeout, so that a client that does not read cannot hold memory."""
         if isinstance(response, web.WebSocketResponse):
             return response
         try:
@@ -237,7 +238,7 @@ class RpcServer:
                 await response.write_eof()
         except TimeoutError:
             cut(request.transport)
-        except ConnectionError:  # the client is gone: nobody waits for the answer
+        except ConnectionError:  # The client has disconnected.
             pass
         return response
 
@@ -254,12 +255,11 @@ class RpcServer:
         if origin is None or "*" in self._section.cors_origins or origin in self._section.cors_origins:
             return origin
         if origin in self._own_origins(request):
-            return None  # such a page may read the answer anyway
+            return None  # A same-origin page needs no CORS headers.
         raise Refused("rpc.forbidden_host", f"Origin: {origin[:100]}; see rpc.cors_origins")
 
     def _own_origins(self, request: web.Request) -> set[str]:
-        """Of the pages that come from here, by the name that was just found good. Before plain HTTP may be a proxy that
-        speaks TLS."""
+        """Return the origins of this node's own pages for the validated host. A TLS proxy may front plain HTTP."""
         schemes = ("https",) if self._section.tls_certificate else ("http", "https")
         return {f"{scheme}://{request.host.strip().lower()}" for scheme in schemes}
 
@@ -289,7 +289,7 @@ class RpcServer:
                 Refused("rpc.timeout", f"the body did not arrive within {BODY_TIMEOUT_S:g} s"), 408
             )
         except ConnectionError:
-            # Whoever hangs up in the middle of a body gets no answer, and no stack trace in the log either.
+            # The client disconnected mid-body. Do not log a stack trace.
             return web.Response(status=400)
         answer = await self._dispatcher.answer(raw, Caller(self._privileged(request)))
         if answer is None:
@@ -334,9 +334,11 @@ class RpcServer:
         return socket
 
     def _end(self, session: Session) -> None:
-        """Somebody else needs the place of a WebSocket that is idle."""
+        """Close an idle WebSocket to free its slot."""
         closing = asyncio.create_task(
-            session.close("rpc.busy", "others need the place", WSCloseCode.TRY_AGAIN_LATER)
+            session.close(
+                "rpc.busy", "the idle connection was closed to free its slot", WSCloseCode.TRY_AGAIN_LATER
+            )
         )
         self._closing.add(closing)
         closing.add_done_callback(self._closing.discard)
@@ -350,7 +352,9 @@ class RpcServer:
         return web.Response(status=204, headers=headers)
 
     async def _alive(self, request: web.Request) -> web.StreamResponse:
-        """That the process answers: whoever restarts it for anything else ends what still stands."""
+        """Report only that the process responds, so that an orchestrator does not restart a node that is merely
+        unhealthy.
+        """
         return web.json_response({"alive": True})
 
     async def _health(self, request: web.Request) -> web.StreamResponse:
@@ -363,7 +367,7 @@ class RpcServer:
 
 
 def _full() -> web.Response:
-    """One client too many is told so."""
+    """Return the response for a client beyond the connection limit."""
     return web.Response(status=503, text="too many connections\n", headers={hdrs.RETRY_AFTER: "1"})
 
 
@@ -373,14 +377,14 @@ def _is_loopback(address: str | None) -> bool:
 
 
 def _refusal(refusal: Refused, status: int) -> web.Response:
-    """A refusal before any request was read: a JSON-RPC error with a null id."""
+    """Return a JSON-RPC error with a null id, for a request that was rejected before parsing."""
     return web.Response(
         status=status, body=encode_json(refusal_response(refusal, None)), content_type="application/json"
     )
 
 
 async def _open_to_origin(request: web.Request, response: web.StreamResponse) -> None:
-    """Let a page whose origin is on the list read an answer, also one that is written in pieces."""
+    """Add CORS headers for an allowlisted origin, including on streamed responses."""
     origin = request.get(ORIGIN)
     if origin is not None:
         response.headers["Access-Control-Allow-Origin"] = origin

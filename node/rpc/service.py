@@ -1,7 +1,7 @@
-"""The node as its faces see it: implements `node.rpc.api.NodeApi` on the chain's store, the vault and the custodian.
+"""The implementation of `node.rpc.api.NodeApi` on the chain store, the vault and the custodian.
 
-Reading the store happens in threads. Whoever waits for events is woken by commits and reads from the store: nothing is
-handed to a subscriber that is not durable, and a slow one holds no memory.
+Store reads run in threads. Commits wake event subscribers, which then read from the store, so they see only durable
+events and a slow one uses no extra memory.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 EVENTS_PAGE: Final = 1_000
 STREAM_PAGE: Final = 128
-"""A subscriber that reads slowly holds so many events in memory at most."""
+"""The maximum number of events held in memory for a slow subscriber."""
 RELEASE_WAIT_S: Final = 5.0
-"""So long a custodian waits for its own chain to reach a decision that a reader brings."""
+"""How long a custodian waits for its own chain to reach the decision that a reader presents."""
 
 
 class Service:
-    """See the module. Lives on one event loop."""
+    """Implements `NodeApi`. Use it from one event loop."""
 
     def __init__(
         self,
@@ -96,32 +96,32 @@ class Service:
 
     @property
     def desk(self) -> EmergencyDesk:
-        """What answers about emergencies."""
+        """The emergency access service."""
         return self._desk
 
     @property
     def patients(self) -> FindingDesk:
-        """What answers about finding patients."""
+        """The patient discovery service."""
         return self._patients
 
     @property
     def letters(self) -> LetterDesk:
-        """What takes and gives sealed letters."""
+        """The private data service."""
         return self._letters
 
     @property
     def calls(self) -> CallDesk:
-        """What passes sealed calls on to other institutions."""
+        """The service that forwards encrypted calls to other institutions."""
         return self._calls
 
     @property
     def carrying(self) -> CarryingDesk:
-        """What hands in acts of people at home."""
+        """The service that relays home users' operations."""
         return self._carrying
 
     @property
     def rooms(self) -> RoomDesk:
-        """Where the two sides of a thing find each other."""
+        """The signaling service."""
         return self._rooms
 
     async def open_own(self, asked: OwnRequest) -> bytes:
@@ -307,7 +307,7 @@ class Service:
         )
 
     async def _knowing(self, transaction: bytes) -> Custodian:
-        """The custodian, once this node has certified what it is to obey, and has every block."""
+        """Return the custodian once this node has certified the decision and confirmed that it has every block."""
         custodian = self._require_custodian()
         try:
             # The reader's node may be a moment ahead of this one.
@@ -321,7 +321,7 @@ class Service:
         await self._custody.confirm()
         return custodian
 
-    # Inside; these block
+    # Blocking helpers
 
     def _stored_block(self, height: int) -> StoredBlock:
         return StoredBlock(

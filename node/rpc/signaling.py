@@ -1,4 +1,4 @@
-"""The RPC's methods about rooms; as `methods`, whose table they are a part of."""
+"""The RPC methods for WebRTC signaling channels."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from consilium.node.services.signaling.api import Asked
 
 
 class SayParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`rooms.say`."""
+    """The parameters of `rooms.say`."""
 
     call: RoomCall
     text: values.Text
 
 
 class HearParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`rooms.hear`."""
+    """The parameters of `rooms.hear`."""
 
     call: RoomCall
     after_ms: values.Time
 
 
 class RelaysParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`rooms.relays`."""
+    """The parameters of `rooms.relays`."""
 
     call: RoomCall
 
@@ -54,8 +54,12 @@ async def relays(context: Context, params: RelaysParams) -> Any:
 
 
 ROWS: Final = (
-    Method(values.SAY, "Keep a text for the other side of a thing.", SayParams, say),
-    Method(values.HEAR, "What the other side says.", HearParams, hear, waits=True),
-    Method(values.RELAYS, "TURN servers for the two sides of a thing.", RelaysParams, relays),
+    Method(values.SAY, "Send a signaling message to the other participant.", SayParams, say),
+    Method(
+        values.HEAR, "Long-poll for the other participant's signaling messages.", HearParams, hear, waits=True
+    ),
+    Method(
+        values.RELAYS, "Return TURN servers and credentials for a signaling channel.", RelaysParams, relays
+    ),
 )
 """Rows of `methods.METHODS`."""

@@ -1,4 +1,4 @@
-"""The RPC's method about what an institution calls its staff; as `methods`, whose table it is a part of."""
+"""The RPC method for the staff directory."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consilium.node.rpc.dispatch import Context, Method
 
 
 class NamesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`staff.names`."""
+    """The parameters of `staff.names`."""
 
     asker: Hex16
     key: Hex32
@@ -44,7 +44,7 @@ async def names(context: Context, params: NamesParams) -> Any:
 
 NAMES: Final = Method(
     "staff.names",
-    "What the institution calls its staff: for patients on whose records they acted.",
+    "Return staff names to patients whose records those staff accessed.",
     NamesParams,
     names,
 )

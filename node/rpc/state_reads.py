@@ -1,6 +1,6 @@
-"""Values of the certified state, for clients: what is asked in one turn of the event loop is read in one thread.
+"""Batch clients' certified state reads, so that those from one event loop iteration share one thread hop.
 
-Whoever opens a chart asks for hundreds of keys in batches, and to a thread and back costs more than a key.
+Opening a chart reads hundreds of keys, and a thread hop costs more than reading a key.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from consilium.storage.chain import ChainStore
 
 KEYS_TOGETHER_MAX: Final = 64
-"""So many wait for each other: a millisecond or two."""
+"""The maximum keys per batch, which take a millisecond or two."""
 
 
 class _Group(NamedTuple):
@@ -21,14 +21,14 @@ class _Group(NamedTuple):
 
 
 class StateReads:
-    """See the module. Lives on one event loop."""
+    """Coalesces concurrent state reads. Use it from one event loop."""
 
     def __init__(self, store: ChainStore) -> None:
         self._store = store
         self._open: _Group | None = None
 
     async def get(self, key: bytes) -> tuple[bytes | None, int]:
-        """The value, and the height after which it stood. Raises what reading the store raises."""
+        """Return a key's certified value and its height. Store errors propagate."""
         if self._open is None or len(self._open.keys) >= KEYS_TOGETHER_MAX:
             keys: list[bytes] = []
             self._open = _Group(keys, asyncio.create_task(self._read(keys)))

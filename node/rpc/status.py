@@ -1,4 +1,4 @@
-"""What a node tells people and monitors of itself. Read from memory alone, on the event loop."""
+"""The node's status and health report. It is built from memory on the event loop."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ from consilium.p2p.mesh import Mesh
 from consilium.runtime.clock import monotonic_s
 
 STALE_TIP_MS: Final = 120_000
-"""A node whose newest block is older than this does not follow the chain, and says so to monitors."""
-STALE: Final = "the newest block is old: the chain stands still, or this node does not follow it"
+"""A node whose newest block is older than this reports itself as unhealthy."""
+STALE: Final = "the newest block is old: the chain has stalled, or this node is not following it"
 UNCONFIRMED_MS: Final = 60_000
-"""A node that has had every block for no quorum for so long is cut off, or fed old blocks late."""
+"""A node without a successful freshness check for this long is partitioned or receiving delayed blocks."""
 UNTOLD_LONG_MS: Final = 60_000
-"""The ledger is told of a release within seconds; one that waits so long is for somebody to look at."""
+"""The age at which an unattested release is flagged. Attestation normally takes seconds."""
 
 PROBLEMS: Final = ("error", "problem", "certificate", "warning")
-"""Members of sections that say what is wrong, where something is."""
+"""The section keys that report a problem if they are set."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
-    """Which node it is: as its configuration says, and by its key, on its network."""
+    """A node's configured name and role, its key and its network."""
 
     name: str
     role: str
@@ -42,7 +42,7 @@ class NodeIdentity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeStatus:
-    """Everything that a status is made of. Times are milliseconds since 1970 (UTC)."""
+    """Builds the status report from the node's components. Times are Unix milliseconds."""
 
     node: NodeIdentity
     executor: Executor
@@ -52,14 +52,15 @@ class NodeStatus:
     synchroniser: Follower
     custody: Custody
     sections: Mapping[str, Callable[[], Any]]
-    """What others say of themselves, by its name in the status: `storage`, `sync`, `emergencies`, `own_readings`,
-    `key`, `wallet`, `ending`, `letters`, `evidence`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`,
-    `invitations`, `joining`, `standing` and `portal`."""
+    """Status providers by section name: `storage`, `sync`, `emergencies`, `own_readings`, `key`, `wallet`, `ending`,
+    `letters`, `evidence`, `voting`, `rules`, `rpc`, `log`, `failing`, `clock`, `invitations`, `joining`, `standing`
+    and `portal`.
+    """
     clock_ms: Callable[[], int]
     names: Mapping[bytes, str] = field(default_factory=dict)
-    """What the cards that this node was given call other nodes, by their keys."""
+    """Other nodes' names by key."""
     clock_ahead_ms: Callable[[], int] = lambda: 0
-    """How far `clock_ms` is ahead of this machine's clock: on test networks alone."""
+    """A test network's offset of `clock_ms` from this machine's clock."""
     version: str = consilium.__version__
     started_s: float = field(default_factory=monotonic_s)
 
@@ -97,12 +98,12 @@ class NodeStatus:
         }
 
     def failing(self) -> list[dict[str, Any]]:
-        """What does not work, or will not soon, each `part` with its `reason`."""
+        """Return each `part` that is failing or about to fail, with its `reason`."""
         found: list[dict[str, Any]] = self._sections()["failing"]
         return found
 
     def _sections(self) -> dict[str, Any]:
-        """`failing` names the sections that tell of a problem too: there is one place to look."""
+        """Collect all sections, and copy their problems into `failing` so that there is one place to look."""
         sections = {"vault": self._vault, "custodian": self._custodian, **self.sections}
         said = {name: _said(section) for name, section in sections.items()}
         troubled = [
@@ -114,8 +115,10 @@ class NodeStatus:
         return {**said, "failing": [*said.get("failing", ()), *troubled]}
 
     def healthy(self) -> tuple[bool, str]:
-        """Whether the node serves and follows the chain, and a reason where not; else what will keep it from that soon,
-        such as a disk that is nearly full."""
+        """Return whether the node is serving and following the chain, with the reason if not.
+
+        A healthy node may return a warning, such as a nearly full disk.
+        """
         context, synchroniser = self.executor.context, self.synchroniser
         if self.executor.missing is not None:
             return False, _lacking(self.executor.missing.detail)
@@ -131,7 +134,7 @@ class NodeStatus:
         validates = self.node.role == "validator"
         if reachable < needed(context.validators, validates=validates):
             if standing["reason"]:
-                return False, str(standing["reason"])  # nobody else knows this node yet
+                return False, str(standing["reason"])  # Peers do not accept this node yet.
             whom = absent(self.executor, self.node.key, connected, self.names)
             return False, waiting(whom, reachable, context.validators, validates=validates)
         if silent := self.sections["voting"]()["silent"]:
@@ -146,12 +149,12 @@ class NodeStatus:
         return True, self.sections["storage"]().get("warning", "") or later
 
     def _clocks_apart(self) -> str:
-        """Where no quorum agrees on the time, none agrees on a block."""
+        """Return a hint about clock skew, which can prevent agreement on a block."""
         note = self.sections["clock"]()["note"]
-        return f"; {note}: see that all of them have the right time" if note else ""
+        return f"; {note}: check the clocks of all validators" if note else ""
 
     def _other_programs(self) -> str:
-        """Why a chain can stand still though all are there: the same rules by name, and not the same."""
+        """Return a hint if peers' contracts have the same names but different code, which can stall the chain."""
         own = self.mesh.about
         found = {name for peer in self.mesh.peers() if peer.connected for name in differing(own, peer.about)}
         if not found:
@@ -159,7 +162,7 @@ class NodeStatus:
         return f"; other nodes' programs have another {', '.join(sorted(found))}: install the same program on all"
 
     def _peers(self) -> list[dict[str, Any]]:
-        """`program`: which rules a peer's program has, as it said when it connected; empty for the first release."""
+        """Describe each peer. `program` lists the contracts that it advertised, and is empty for the first release."""
         own = self.mesh.about
         return [
             {
@@ -172,7 +175,7 @@ class NodeStatus:
         ]
 
     def _validators(self) -> list[dict[str, Any]]:
-        """`height` is a validator's own word; `away_s` says for how long one that is not connected has been away."""
+        """Describe each validator. `height` is self-reported, and `away_s` is how long it has been disconnected."""
         connected = {*self.mesh.connected(), self.node.key}
         names = {**self.names, self.node.key: self.node.name}
         away = {peer.key: int(peer.away_s) for peer in self.mesh.peers()}
@@ -192,7 +195,7 @@ class NodeStatus:
         ]
 
     def _vault(self) -> dict[str, Any]:
-        """With a `problem` only where there is one."""
+        """Describe the vault. `problem` is present only if there is one."""
         vault = self.custody.vault
         totals, problem = vault.totals(), vault.problem
         said = {"envelopes": totals.envelopes, "bytes": totals.bytes}
@@ -227,7 +230,7 @@ class NodeStatus:
 
 
 def _said(section: Callable[[], Any]) -> Any:
-    """What a section says, or why it cannot: whoever asks for the status wants to know above all what fails."""
+    """Return a section's value or its error, so that one failing section does not hide the status."""
     try:
         return section()
     except Exception as error:  # noqa: BLE001 - a statistic that fails is part of the answer

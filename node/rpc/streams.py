@@ -1,17 +1,17 @@
-"""What is too large for one JSON value: backups and large envelopes, over plain HTTP, in pieces.
+"""Stream backups and large envelopes over plain HTTP, because they are too large for a JSON value.
 
-    GET /backup           the node's backup (docs/guides/operators/backup.md)
-    PUT /vault/{digest}   an envelope of any length; 201 with its digest and length once it is durable
-    GET /vault/{digest}   an envelope; 404 where it is not here
-    GET /vault            what an envelope may have, and what the disk has room for, in bytes, as JSON
-    GET /vault/{digest}/received   how much of it is here, and whether that is all, as JSON
+    GET /backup                    the node's backup (docs/guides/operators/backup.md)
+    PUT /vault/{digest}            upload an envelope; 201 with its digest and length once it is durable
+    GET /vault/{digest}            download an envelope; 404 if it is not stored
+    GET /vault                     the envelope size limit and the free space in bytes, as JSON
+    GET /vault/{digest}/received   the bytes received so far and whether the upload is complete, as JSON
 
-A PUT with `Content-Range: bytes N-M/SIZE` that is cut off is kept for a day, and the next one goes on from what is
-here. What is too long, or does not fit on the disk, is refused by SIZE before anything is taken.
+An interrupted PUT with `Content-Range: bytes N-M/SIZE` is kept for a day and can be resumed. An upload that is too
+large or does not fit on the disk is rejected from SIZE before any data is read.
 
-For the bearer of the node's token only; the RPC's server has checked that, and host and origin, before a handler
-here runs. Pieces are made in a thread and written one by one, each within its time: a client that stops reading holds
-one piece and is then cut off. What ends early ends with a broken connection, never with a good one.
+The RPC server checks the bearer token, host and origin first. Chunks are produced in a thread and written with a
+timeout, so a stalled client holds one chunk and is then disconnected. An incomplete response always aborts the
+connection, so that it cannot look complete.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ VAULT_PATH: Final = "/vault/{digest:[0-9a-f]{64}}"
 STREAMS_AT_ONCE: Final = 16
 BUFFER_BYTES: Final = 1024 * 1024
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
-"""What an envelope leaves free on the vault's disk: the chain goes on growing."""
+"""The disk space that uploads must leave free, because the chain keeps growing."""
 _CONTENT_RANGE: Final = re.compile(r"bytes ([0-9]{1,15})-([0-9]{1,15})/([0-9]{1,15})")
 BYTES: Final = {"Content-Type": "application/octet-stream"}
 _STATUSES: Final = {
@@ -60,7 +60,7 @@ _log = structlog.get_logger("consilium.streams")
 
 
 class Route(NamedTuple):
-    """A path beside the RPC, for the bearer of the token unless it is public."""
+    """An HTTP route outside JSON-RPC. It requires the bearer token unless it is public."""
 
     method: str
     path: str
@@ -69,7 +69,7 @@ class Route(NamedTuple):
 
 
 class BackupStream:
-    """Hands out backups, one at a time."""
+    """The HTTP route that streams backups, one at a time."""
 
     def __init__(
         self, make: Callable[[], Iterator[bytes]], on_broken: Callable[[InvariantBroken], None]
@@ -80,18 +80,18 @@ class BackupStream:
 
     @property
     def routes(self) -> tuple[Route, ...]:
-        """What the RPC's server serves."""
+        """The routes to add to the RPC server."""
         return (Route("GET", BACKUP_PATH, self._get),)
 
     async def _get(self, request: web.Request) -> web.StreamResponse:
         async with self._free:
-            # Whoever has the token can fetch all of it: the log says when somebody did.
+            # A backup exposes all of the node's data, so log every download.
             _log.warning("backup.handed_out", by=request.remote)
             return await send(request, self._make(), self._on_broken)
 
 
 class VaultStreams:
-    """Takes in and hands out envelopes in pieces: memory holds a piece or two of each, whatever their length."""
+    """The HTTP routes that upload and download envelopes, holding at most two chunks of each in memory."""
 
     def __init__(
         self,
@@ -99,7 +99,7 @@ class VaultStreams:
         on_broken: Callable[[InvariantBroken], None],
         free_bytes: Callable[[], int] = lambda: STREAM_BYTES_MAX,
     ) -> None:
-        """`free_bytes` says what the vault's disk has room for."""
+        """`free_bytes` returns the free space on the vault's disk."""
         self._vault = vault
         self._on_broken = on_broken
         self._free_bytes = free_bytes
@@ -107,7 +107,7 @@ class VaultStreams:
 
     @property
     def routes(self) -> tuple[Route, ...]:
-        """What the RPC's server serves."""
+        """The routes to add to the RPC server."""
         return (
             Route("PUT", VAULT_PATH, self._put),
             Route("GET", VAULT_PATH, self._get),
@@ -149,7 +149,7 @@ class VaultStreams:
             except TimeoutError:
                 return refused(Refused("rpc.timeout", f"no data within {PIECE_TIMEOUT_S:g} s"))
             except ConnectionError:
-                # Whoever hangs up in the middle of an envelope gets no answer, and no stack trace in the log either.
+                # The client disconnected mid-upload. Do not log a stack trace.
                 return web.Response(status=400)
             except InvariantBroken as broken:
                 self._on_broken(broken)
@@ -164,7 +164,7 @@ class VaultStreams:
             raise Refused("vault.oversized", f"{part.size} bytes; the limit is {STREAM_BYTES_MAX}")
         free = max(0, await asyncio.to_thread(self._free_bytes) - FREE_BYTES_MIN)
         if part.size - part.start > free:
-            raise Refused("vault.no_room", f"{part.size - part.start} bytes, and {free} are free")
+            raise Refused("vault.no_room", f"{part.size - part.start} bytes are needed, but {free} are free")
         return await self._take(request, digest, self._vault.resume, part.start)
 
     async def _take(
@@ -192,14 +192,14 @@ class VaultStreams:
 
 
 class _Part(NamedTuple):
-    """Where the body of a request belongs in the envelope, and how long that is."""
+    """An upload's starting offset and the envelope's total size."""
 
     start: int
     size: int
 
 
 def _part(request: web.Request) -> _Part | None:
-    """What Content-Range says; None where there is none. Raises Refused `rpc.invalid_params`."""
+    """Parse the Content-Range header, or return None if it is absent. Raises Refused `rpc.invalid_params`."""
     given = request.headers.get(hdrs.CONTENT_RANGE)
     if given is None:
         return None
@@ -210,7 +210,10 @@ def _part(request: web.Request) -> _Part | None:
 
 
 def _is_envelope(beginning: bytearray) -> bool:
-    """Whether the head is there, and one; False while it cannot be seen yet. Raises Refused `sealing.*`, `codec.*`."""
+    """Return True if the data starts with a valid envelope head, or False if it is too short to tell.
+
+    Raises Refused `sealing.*`, `codec.*`.
+    """
     end = head_length(bytes(beginning[:HEAD_LENGTH_BYTES]))
     if end is None or len(beginning) < end:
         return False
@@ -219,7 +222,7 @@ def _is_envelope(beginning: bytearray) -> bool:
 
 
 def refused(refusal: Refused) -> web.Response:
-    """A refusal as JSON, with the HTTP status that fits it best."""
+    """Return an error as JSON with the matching HTTP status."""
     status = _STATUSES.get(refusal.code, 400)
     entry = refusal.entry
     said = {"code": refusal.code, "detail": refusal.detail, "cause": entry.cause, "remedy": entry.remedy}
@@ -234,7 +237,7 @@ async def send(
     thread: InThread = asyncio.to_thread,
     status: int = 200,
 ) -> web.StreamResponse:
-    """Write pieces, each made in a `thread`, as one response."""
+    """Stream chunks as one response, producing each in a `thread`."""
     response = web.StreamResponse(status=status, headers=headers)
     try:
         await response.prepare(request)

@@ -1,7 +1,7 @@
-"""Transactions that clients hand in: admitted to the pool, and followed until it is known what became of them.
+"""Admit client transactions to the mempool and track them until their outcome is known.
 
-What there is no room for is refused before it costs anything; signatures are checked off the event loop. Whoever waits
-is woken by commits, in the moment in which the block is durable, and holds no memory beyond a few words.
+Transactions that do not fit are rejected before any work is done, and signatures are verified off the event loop.
+Commits wake waiting callers as soon as the block is durable.
 """
 
 from __future__ import annotations
@@ -29,12 +29,13 @@ from consilium.node.rpc.latency import Latency
 from consilium.storage.chain import ChainStore, Place
 
 ADMITTED_MAX: Final = 4_096
-"""Of so many transactions it is known how long they are valid, though the pool has dropped them: whoever handed one in
-asks for it a moment later."""
+"""The number of recent transactions whose expiry is remembered after the pool drops them, because clients ask shortly
+after submitting.
+"""
 
 
 class Submissions:
-    """See the module; the node itself submits here too (`node.mempool.submitter.Entrance`). Lives on one event loop."""
+    """Implements `node.mempool.submitter.Entrance` for clients and the node itself. Use it from one event loop."""
 
     def __init__(
         self,
@@ -55,18 +56,18 @@ class Submissions:
         self._refused = metrics.refused
         self._latency = Latency(metrics.commit_latency)
         self._checking = 0
-        """Transactions whose signatures are being checked: they will want room in the pool."""
+        """The number of transactions being verified, for which mempool space is reserved."""
         self._admitted: OrderedDict[bytes, int] = OrderedDict()
-        """valid_until of those that were admitted last."""
+        """The `valid_until` of recently admitted transactions."""
 
     def committed(self, commit: Commit) -> None:
-        """A block was committed: wake whoever waits for it."""
+        """Notify the callers that are waiting for this block's transactions."""
         self._waiters.committed(commit)
         self._latency.committed(transaction.id for transaction in commit.outcome.transactions)
 
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
         """See `NodeApi.submit`."""
-        # What there is no room for is refused before it costs anything: a flood must not take the time of the rest.
+        # Reject the overflow before verifying it, so that a flood cannot slow down other clients.
         room = max(0, self._mempool.room - self._checking)
         taken = list(transactions[:room])
         self._checking += len(taken)
@@ -77,7 +78,7 @@ class Submissions:
         answers = [self._admit(one) for one in verified]
         if beyond := len(transactions) - len(taken):
             answers += [
-                self._turned_away(None, Refused("mempool.full", "it was not looked at"), beyond)
+                self._turned_away(None, Refused("mempool.full", "the transaction was not processed"), beyond)
             ] * beyond
         if any(answer.code is None for answer in answers):
             self._driver.work_arrived()
@@ -89,7 +90,7 @@ class Submissions:
             if isinstance(verified, Refused):
                 raise verified
             if verified.id in self._executor.seen:
-                raise Refused("transaction.duplicate", "it is in the chain already")
+                raise Refused("transaction.duplicate", "the transaction is in the chain already")
             self._executor.refuse_unauthorised(verified)
             self._mempool.admit(verified, self._store.tip.time_ms)
         except Refused as refusal:
@@ -121,7 +122,7 @@ class Submissions:
     async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[Settled]:
         """See `NodeApi.settle`."""
         gathering = Gathering()
-        take = gathering.take  # one object, so that it can be told from others
+        take = gathering.take  # Bind the method once, so that it can be identified for removal.
         answers = await self.submit(transactions)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
@@ -131,7 +132,7 @@ class Submissions:
         return [Settled(one, gathering.found.get(one.id) if one.id is not None else None) for one in answers]
 
     async def _gather(self, answers: Sequence[Submission], gathering: Gathering, take: Taker) -> None:
-        # No wait between the admission and this loop: no commit can fall between the two.
+        # There is no await between admission and this loop, so no commit can be missed.
         for answer in answers:
             if answer.id is not None and answer.code is None:
                 gathering.missing[answer.id] = None
@@ -144,7 +145,7 @@ class Submissions:
             await gathering.done.wait()
 
     async def _decided(self, transaction: bytes) -> Committed:
-        """What became of the transaction, as soon as it is decided. Raises Refused where it can no longer be."""
+        """Wait for and return a transaction's outcome. Raises Refused if it can no longer be included."""
         decided: asyncio.Future[Committed | str] = asyncio.get_running_loop().create_future()
 
         def take(_: bytes, became: Committed | str) -> None:
@@ -155,13 +156,13 @@ class Submissions:
         self._waiters.add(transaction, valid_until, take)
         is_over = valid_until is not None and valid_until <= self._store.tip.time_ms
         try:
-            # A pool may still hold what was included by way of another batch: the chain is asked first.
+            # The pool may still hold a transaction that another batch included, so check the chain first.
             if is_over or transaction in self._executor.seen or not self._mempool.knows(transaction):
-                # Looked up after the taker is in place: a commit between the two is not missed.
+                # Look it up after registering the callback, so that a commit in between is not missed.
                 place = await asyncio.to_thread(self._store.place_of, transaction)
                 if place is not None:
                     return await asyncio.to_thread(self._committed_at, transaction, place)
-            if is_over:  # no later commit would tell it
+            if is_over:  # No later commit would report the expiry.
                 raise Refused("transaction.expired", transaction.hex())
             became = await decided
         finally:
@@ -179,7 +180,7 @@ class Submissions:
         return await asyncio.to_thread(self._committed_at, transaction, place)
 
     def _committed_at(self, transaction: bytes, place: Place) -> Committed:
-        """From the disk; blocks."""
+        """Read a committed transaction's outcome. Blocks on disk I/O."""
         leaf = codec.decode(self._store.leaves(place.height)[place.index], ReceiptLeaf, LEAF_BYTES_MAX)
         header = self._store.header(place.height)
         certified = self._store.tip.height > place.height

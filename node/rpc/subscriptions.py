@@ -1,10 +1,9 @@
-"""One WebSocket of the RPC: requests answered as over HTTP, and subscriptions to events.
+"""One RPC WebSocket connection, which serves requests and event subscriptions.
 
-A subscription is a task that pulls from the node's store and writes to the socket, one event at a time: whoever reads
-slowly slows its own pulling, and nothing is queued for it here beside the socket's own bounded buffer. When a single
-write cannot finish within the limit, the subscriber is told (`events.dropped` with the last cursor, then a close with
-code 1013, "try again later") and, whether it reads that or not, is cut off soon after. It loses nothing: it subscribes
-again after its last cursor.
+Each subscription is a task that reads from the store and writes one event at a time, so only the socket's bounded
+buffer holds data for a slow reader. If a write times out, the subscriber gets `events.dropped` with the last cursor
+and close code 1013 ("try again later"), and is disconnected soon after. It can resubscribe from that cursor without
+losing events.
 
 Source: RFC 6455 §7.4.1 and the IANA registry of close codes.
 """
@@ -42,12 +41,12 @@ from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import RetryLater
 
 HEARTBEAT_S: Final = 20.0
-"""Pings go out so often; a peer that answers none is gone."""
+"""The ping interval. A peer that does not respond is disconnected."""
 CLOSE_TIMEOUT_S: Final = 5.0
-"""How long a dropped peer has to read why."""
+"""The time that a dropped peer has to read the close reason."""
 LAST_WORD_TIMEOUT_S: Final = 0.1
 SEND_BUFFER_BYTES: Final = 256 * 1024
-"""What the kernel holds for a peer that does not read: left alone, Linux grows it to several megabytes."""
+"""The kernel's send buffer size. By default, Linux grows it to several megabytes for a peer that does not read."""
 BUSY_RETRY_MS: Final = 100
 INDEX_LAST: Final = 2**31 - 1
 """Greater than the index of any event of a block."""
@@ -56,7 +55,7 @@ _log = structlog.get_logger("rpc")
 
 
 class Gone(Exception):
-    """The socket is closed, or is being closed: whoever wanted to write may stop."""
+    """The socket is closed or closing, so writers should stop."""
 
 
 @dataclass(slots=True)
@@ -66,7 +65,7 @@ class _Subscription:
     kinds: frozenset[str] | None
     subject: bytes | None
     answered: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set once the answer that names the subscription has left: no event overtakes it."""
+    """Set once the subscribe response has been sent, so that no event precedes it."""
     task: asyncio.Task[None] | None = None
 
 
@@ -103,7 +102,7 @@ class Session:
 
     @property
     def quiet_since_s(self) -> float | None:
-        """Since when (monotonic) nothing was asked and no events are followed; None while something is."""
+        """The monotonic time since which the connection has had no calls or subscriptions, or None while it has."""
         return None if self._requests or self._subscriptions else self._asked_s
 
     async def run(self) -> None:
@@ -120,12 +119,11 @@ class Session:
             await asyncio.gather(*tasks, return_exceptions=True)
             if self._closing is not None:
                 await self._closing
-                # What is written is flushed until then; what the peer has not read by then, it will not: a transport
-                # that waits for it holds memory.
+                # Allow time to flush, then abort, because a transport that waits for the peer holds memory.
                 asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, self._transport.abort)
 
     async def close(self, code: str, detail: str, close_code: int) -> None:
-        """Tell every subscription why and where it stood, then close. At once where it is closing already."""
+        """Send each subscription the reason and its last cursor, then close. Repeated calls share one close."""
         if self._closing is None:
             self._closing = asyncio.create_task(self._close(code, detail, close_code))
         await asyncio.shield(self._closing)
@@ -134,7 +132,7 @@ class Session:
         return Cursor(int(self._api.status()["height"]), INDEX_LAST)
 
     def open(self, after: str, kinds: frozenset[str] | None, subject: bytes | None) -> _Subscription:
-        """Open a subscription. Raises Refused where the connection has enough of them."""
+        """Open a subscription. Raises Refused if the connection has reached its limit."""
         if len(self._subscriptions) >= self._subscriptions_max:
             raise Refused(
                 "rpc.too_many_subscriptions", f"{self._subscriptions_max} are open on this connection"
@@ -147,7 +145,7 @@ class Session:
         return subscription
 
     async def end(self, name: str) -> bool:
-        """End one: when this returns, none of its events comes any more. False where there is none of that name."""
+        """End a subscription, after which none of its events is sent. Return False if it does not exist."""
         found = self._subscriptions.pop(name, None)
         if found is None or found.task is None:
             return False
@@ -167,7 +165,7 @@ class Session:
                 refuse = RetryLater("rpc.busy", detail, BUSY_RETRY_MS)
             task = asyncio.create_task(self._answer(message.data, refuse))
             if refuse is not None:
-                # Not counted, so not left behind either: the next frame is read when this refusal is written.
+                # This task is not counted, so await it before reading the next frame.
                 await task
                 continue
             self._requests.add(task)
@@ -208,7 +206,7 @@ class Session:
             await self._send(_dropped(subscription, code, detail))
 
     async def _send(self, frame: bytes) -> None:
-        """Write one text frame. Raises Gone where the peer is, or is too slow and therefore dropped."""
+        """Write one text frame. Raises Gone if the peer has disconnected or is dropped for being slow."""
         if self._closing is not None or self._connection.closed:
             raise Gone
         try:

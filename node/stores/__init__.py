@@ -1,1 +1,1 @@
-"""A node's data on disk: opening, pruning, backup, and the receipts that follow from it."""
+"""A node's stores on disk: opening, pruning, backup and receipt building."""

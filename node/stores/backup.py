@@ -1,14 +1,12 @@
-"""Backup of a node, running or not, and restore on an empty disk.
+"""Back up a running or stopped node, and restore it onto an empty disk.
 
-The chain is copied from a snapshot, and the vault and the shares from snapshots taken after it: what an anchor names
-was durable before the anchor, so it is in the copy. The promise is never copied: it is this validator's word, and a
-disk that brings back an older word could break it. So a restored validator starts as one that knows no word of its
-own (docs/internals/consensus.md, "Restart"), on a chain that is older than the network's, and catches up before it
-speaks.
+The chain is snapshotted first, then the vault and shares. Anchored data is durable before its anchor, so it is
+always in the copy. The vote log is never copied, because restoring an older one could cause equivocation. A
+restored validator therefore starts without a log and catches up before voting (docs/internals/consensus.md,
+"Restart").
 
-Restore writes into a folder of the data folder, which may be a disk that is mounted there and can neither be renamed
-nor replaced. It brings older formats to the present ones, checks everything, and then renames in one step: it is there
-whole or not at all. So a backup outlives the formats of its day.
+Restore stages inside the data folder, which may be a mount point that cannot be renamed. It migrates older formats,
+verifies everything, and then installs the result with one atomic rename.
 """
 
 from __future__ import annotations
@@ -49,16 +47,16 @@ from consilium.storage.shares import ShareVault
 from consilium.storage.vault.port import check_all
 
 RESTORING_FOLDER: Final = "restoring"
-"""In the data folder: what is not checked yet."""
+"""The staging folder for unverified data, inside the data folder."""
 _FOLDERS: Final = (disk.CHAIN_FOLDER, disk.VAULT_FOLDER, disk.SHARES_FOLDER)
 
 Progress = Callable[[str, int], None]
 
 
 def backup(opened: Stores, genesis: Genesis, key: SigningKey, now_ms: int) -> Iterator[bytes]:
-    """The pieces of a backup of these stores, which may be written to meanwhile. Blocks: iterate in a thread.
+    """Yield a backup of these stores, which may be written to concurrently. It blocks, so iterate in a thread.
 
-    Raises InvariantBroken where the disk fails. Close the generator to let the snapshots go.
+    Raises InvariantBroken if the disk fails. Close the generator to release the snapshots.
     """
     with ExitStack() as stack:
         chain = stack.enter_context(opened.chain.snapshot())
@@ -73,7 +71,7 @@ def backup(opened: Stores, genesis: Genesis, key: SigningKey, now_ms: int) -> It
 
 
 def backup_stopped(config: Config, now_ms: int) -> Iterator[bytes]:
-    """As `backup`, of a node that does not run. Raises Refused `store.locked` while it does, `store.*`, `config.*`."""
+    """Yield a backup of a stopped node. Raises Refused `store.locked` if it is running, `store.*`, `config.*`."""
     genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
     with ExitStack() as stack:
         opened = disk.open_stores(config, promise_owner(genesis.chain_id, key.public), stack)
@@ -81,10 +79,10 @@ def backup_stopped(config: Config, now_ms: int) -> Iterator[bytes]:
 
 
 def restore(config: Config, source: BinaryIO, progress: Progress = lambda what, done: None) -> Summary:
-    """Put a backup of this very node in place of its missing data. Blocks, for long.
+    """Restore this node's own backup into its empty data folder. This blocks for a long time.
 
-    Raises Refused, with nothing left behind: `backup.*`, `store.exists`, `store.corrupt`, `store.newer_format`,
-    `store.older_format`, `store.wrong_chain`, `rules.missing`, `config.*`.
+    On failure it leaves nothing behind, and raises Refused `backup.*`, `store.exists`, `store.corrupt`,
+    `store.newer_format`, `store.older_format`, `store.wrong_chain`, `rules.missing` or `config.*`.
     """
     genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
     disk.install_restored(config)
@@ -92,7 +90,7 @@ def restore(config: Config, source: BinaryIO, progress: Progress = lambda what, 
     reader = BackupReader(source)
     _check_head(reader.head, genesis, key)
     work, is_new = config.data_dir / RESTORING_FOLDER, not config.data_dir.exists()
-    shutil.rmtree(work, ignore_errors=True)  # of a restore that was killed
+    shutil.rmtree(work, ignore_errors=True)  # Remove the remains of a killed restore.
     try:
         summary = _write_stores(work, reader, progress)
         disk.migrate_folders(work, lambda done, _: progress("heights rewritten", done))
@@ -104,14 +102,14 @@ def restore(config: Config, source: BinaryIO, progress: Progress = lambda what, 
     finally:
         shutil.rmtree(work, ignore_errors=True)
         if is_new:
-            with suppress(OSError):  # what was restored is in it
+            with suppress(OSError):  # The folder is not empty if the restore succeeded.
                 config.data_dir.rmdir()
     return summary
 
 
 def check_stores(config: Config, progress: Progress = lambda what, done: None) -> dict[str, int | str]:
-    """Read and recompute all that a stopped node keeps. Returns height and hash of its last block, which is certified,
-    rows of the chain's store, envelopes and shares.
+    """Verify all of a stopped node's stores. Return the tip's height and hash, and the counts of rows, envelopes and
+    shares.
 
     Raises Refused `store.*`, `promise.*`, `config.*`.
     """
@@ -134,7 +132,7 @@ def check_stores(config: Config, progress: Progress = lambda what, done: None) -
 
 
 def _format_of(store: KeyValueReader, name: str) -> int:
-    """The format that a store has, which may be an older one. Raises Refused `store.*` where it is between two."""
+    """Return a store's format version, which may be an older one. Raises Refused `store.*` if it is mid-migration."""
     found = int.from_bytes(store.get(schema.FORMAT) or b"", "big")
     schema.check_format(store, found if KINDS[name].leads_from(found) else KINDS[name].format)
     return found
@@ -161,9 +159,9 @@ def _require_vacant(data_dir: Path) -> None:
 
 def _check_head(head: Head, genesis: Genesis, key: SigningKey) -> None:
     if head.chain_id != genesis.chain_id:
-        raise Refused("backup.wrong_chain", f"it is of chain {head.chain_id.hex()[:16]}")
+        raise Refused("backup.wrong_chain", f"the backup is of chain {head.chain_id.hex()[:16]}")
     if head.node != key.public:
-        raise Refused("backup.wrong_node", f"it is of node {head.node.hex()[:16]}")
+        raise Refused("backup.wrong_node", f"the backup is of node {head.node.hex()[:16]}")
     for name, found in zip(STORES, head.formats, strict=True):
         known = KINDS[name]
         if not known.leads_from(found):
@@ -187,14 +185,14 @@ def _write_stores(work: Path, reader: BackupReader, progress: Progress) -> Summa
         for store in opened:
             store.write([], sync=True)
     if reader.summary is None:
-        raise InvariantBroken("a backup was read to its end, and has none")
+        raise InvariantBroken("a backup was read to its end but has no summary")
     return reader.summary
 
 
 def _check_restored(
     config: Config, work: Path, genesis: Genesis, summary: Summary, progress: Progress
 ) -> None:
-    """Open what was written, see that this program has the network's rules, and recompute what it is committed to."""
+    """Open the restored stores, check that this program supports the network's contracts, and verify the contents."""
     with ExitStack() as stack:
         levels = [LevelKV(work / folder) for folder in _FOLDERS]
         for level in levels:
@@ -211,7 +209,10 @@ def _check_restored(
 
 
 class _Contents(NamedTuple):
-    """What stores hold, counted one by one: a vault has several rows for an envelope, and rows for what was erased."""
+    """The verified contents of the stores.
+
+    Envelopes are counted individually, because vault rows include chunks and tombstones.
+    """
 
     tip: Tip
     envelopes: int
@@ -221,7 +222,7 @@ class _Contents(NamedTuple):
 def _check_contents(
     config: Config, levels: Sequence[LevelKV], genesis: Genesis, progress: Progress
 ) -> _Contents:
-    """Chain, vault and shares, open."""
+    """Verify the open chain, vault and share stores."""
     counted = 0
 
     def count(done: int) -> None:

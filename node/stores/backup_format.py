@@ -1,11 +1,11 @@
-"""The form of a backup: one file of frames, written and read as a stream, signed by the node it is of.
+"""The backup file format: a stream of frames, signed by the node.
 
     magic (7 bytes), version (u8), then frames: length (u32, big-endian), a canonical Wire value
 
-The first frame says what it is of; frames of rows follow, store after store, keys ascending; the last one has the
-digest of everything before it and the node's signature. There are no file names in it, so none can point anywhere,
-and nothing is compressed, so nothing can swell. Reading checks order, bounds, digest and signature as it goes; what
-was read before the last frame is to be believed only after it. docs/guides/operators/backup.md is its page.
+A header frame comes first, then each store's rows in key order, then a digest of everything with the node's signature.
+There are no file names and no compression, which rules out path traversal and decompression bombs. The reader checks
+order, bounds, digest and signature, so rows are untrusted until the last frame.
+See docs/guides/operators/backup.md.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from consilium.ledger.errors import Refused
 MAGIC: Final = b"cnslbak"
 BACKUP_VERSION: Final = 1
 STORES: Final = ("chain", "vault", "shares")
-"""In the order of the frames. The promise is never among them: a copied word could be given twice."""
+"""The stores in frame order. The vote log is excluded, because a restored copy could cause double voting."""
 KEY_BYTES_MAX: Final = 1024
 VALUE_BYTES_MAX: Final = 65 * 1024 * 1024
 ROWS_BYTES: Final = 1024 * 1024
@@ -37,7 +37,7 @@ _TAG: Final = Tag("consilium/backup/1")
 
 
 class Head(codec.Wire, frozen=True, tag=1):
-    """What the backup is of. `formats` are the numbers of the stores' formats, in the order of STORES."""
+    """A backup's header. `formats` holds the stores' format versions, in the order of STORES."""
 
     chain_id: Bytes32
     node: Bytes32
@@ -48,7 +48,7 @@ class Head(codec.Wire, frozen=True, tag=1):
 
 
 class Rows(codec.Wire, frozen=True, tag=2):
-    """Rows of the store with this place in STORES."""
+    """A frame of rows from the store with this index in STORES."""
 
     store: Annotated[int, msgspec.Meta(ge=0, lt=len(STORES))]
     rows: Annotated[
@@ -79,7 +79,7 @@ class _Frame(codec.Wire, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """What a whole, verified backup held."""
+    """The header and row counts of a complete, verified backup."""
 
     head: Head
     rows: dict[str, int]
@@ -88,7 +88,7 @@ class Summary:
 def write_backup(
     head: Head, stores: Iterable[tuple[int, Iterable[tuple[bytes, bytes]]]], key: SigningKey
 ) -> Iterator[bytes]:
-    """The pieces of a backup; `stores` are (place in STORES, its rows in order), each place once, ascending."""
+    """Yield a backup's bytes. `stores` gives (index in STORES, sorted rows) once per store, in ascending order."""
     digest = hashlib.sha256()
     counts = [0] * len(STORES)
 
@@ -110,7 +110,7 @@ def write_backup(
 
 
 class BackupReader:
-    """Reads one backup. `head` is there from the start; `rows` yields the rest once; `summary` is there after it."""
+    """Reads one backup. `head` is available immediately, and `summary` after `rows` has been consumed."""
 
     def __init__(self, source: BinaryIO) -> None:
         """Raises Refused `backup.malformed`, `backup.newer_version`."""
@@ -133,7 +133,7 @@ class BackupReader:
         self.summary: Summary | None = None
 
     def rows(self) -> Iterator[tuple[int, list[tuple[bytes, bytes]]]]:
-        """(place in STORES, rows) in order. Raises Refused `backup.malformed`, `backup.damaged`."""
+        """Yield (index in STORES, rows) in order. Raises Refused `backup.malformed`, `backup.damaged`."""
         counts = [0] * len(STORES)
         last = (0, b"")
         while True:
@@ -142,7 +142,7 @@ class BackupReader:
             if isinstance(content, End):
                 break
             if not isinstance(content, Rows):
-                raise Refused("backup.malformed", "a second head")
+                raise Refused("backup.malformed", "it has a second head")
             for key, _ in content.rows:
                 if (content.store, key) <= last:
                     raise Refused("backup.malformed", "its rows are not in order")
@@ -150,9 +150,9 @@ class BackupReader:
             counts[content.store] += len(content.rows)
             yield content.store, content.rows
         if self._source.read(1):
-            raise Refused("backup.malformed", "something follows its end")
+            raise Refused("backup.malformed", "data follows its end")
         if content.digest != before or content.rows != counts:
-            raise Refused("backup.damaged", "its digest does not fit its contents")
+            raise Refused("backup.damaged", "its digest does not match its contents")
         if not verify(self.head.node, _signed(self.head, counts, before), content.signature):
             raise Refused("backup.damaged", "its signature is not by the node that it names")
         self.summary = Summary(self.head, dict(zip(STORES, counts, strict=True)))
@@ -163,7 +163,7 @@ class BackupReader:
         if len(prefix) != _LENGTH_BYTES:
             raise Refused("backup.malformed", "it ends too early")
         if length > FRAME_BYTES_MAX:
-            raise Refused("backup.malformed", f"a frame of {length} bytes")
+            raise Refused("backup.malformed", f"it has an oversized frame of {length} bytes")
         raw = self._source.read(length)
         if len(raw) != length:
             raise Refused("backup.malformed", "it ends too early")

@@ -1,8 +1,6 @@
-"""A node's stores on disk: where they lie, how they are made, opened, and begun anew.
+"""Create, open, migrate and reset a node's stores.
 
-Four folders below the node's data folder, which fail apart from each other (docs/internals/storage.md). Nothing
-here knows what
-runs on them.
+The data folder has four store folders, which fail independently (docs/internals/storage.md).
 """
 
 from __future__ import annotations
@@ -57,21 +55,21 @@ VAULT_FOLDER: Final = "vault"
 SHARES_FOLDER: Final = "shares"
 FOLDERS: Final = (CHAIN_FOLDER, PROMISE_FOLDER, VAULT_FOLDER, SHARES_FOLDER)
 SYNCING_FOLDER: Final = "chain.syncing"
-"""A chain's store in the making. Its presence says that one is wanted."""
+"""The staging store for a snapshot sync. Its presence means that a snapshot is wanted."""
 SYNCED_FOLDER: Final = "chain.synced"
-"""The same when it is complete: to be put in the chain's place."""
+"""A completed staging store, ready to replace the chain."""
 RENEWING_FOLDER: Final = "chain.renewing"
-"""A chain that begins anew, until it is whole: a full disk leaves the old one where it was."""
+"""The staging folder for a reset chain, so that a full disk leaves the old chain in place."""
 OUTLIVED: Final = "before-snapshot"
-"""In the name of a chain that was sound, and that a snapshot took the place of."""
+"""The suffix of an intact chain that a snapshot replaced."""
 RESTORED_FOLDER: Final = "restored"
-"""All stores from a backup, whole and checked: to be put in their places."""
+"""The verified stores from a backup, ready to be moved into place."""
 CONTRADICTED_FILE: Final = "contradicted"
-"""In the chain's folder: its state is not what the network certified, whatever its checksums say."""
+"""A marker in the chain's folder: its state differs from the network's, even if its checksums are valid."""
 BUFFER_SPREAD_PARTS: Final = 4
-"""Nodes' write buffers differ by up to one of so many parts."""
+"""Nodes' write buffer sizes differ by up to 1/BUFFER_SPREAD_PARTS."""
 VAULT_BUFFER_BYTES: Final = 4 * 1024 * 1024
-"""Small, and with it the tables: those that are open are mapped into memory, and a file of gigabytes is in many."""
+"""A small buffer gives small tables. Open tables are memory-mapped, and a large file spans many of them."""
 SHARES_BUFFER_BYTES: Final = 1024 * 1024
 AUTHORITIES_BYTES_MAX: Final = 1024 * 1024
 ASIDE_MAX: Final = 64
@@ -84,11 +82,10 @@ def read_genesis(config: Config) -> Genesis:
 
 
 def init_stores(config: Config) -> None:
-    """Make the stores of a new node: the chain with its genesis block executed, promise, vault and shares.
+    """Create a new node's stores: the chain with genesis executed, the vote log, the vault and the shares.
 
-    Raises Refused `store.exists` where there is something already, `rules.missing`, `genesis.malformed`, `config.*`,
-    and the codes of `runtime.disk_errors`. Where it fails, what it made is taken away again: it can be called once
-    more.
+    On failure it removes what it created, so it can be retried. Raises Refused `store.exists`, `rules.missing`,
+    `genesis.malformed`, `config.*`, and the codes of `runtime.disk_errors`.
     """
     made = [config.data_dir / name for name in FOLDERS if not names_in(config.data_dir / name)]
     try:
@@ -100,7 +97,7 @@ def init_stores(config: Config) -> None:
 
 
 def require_stores(config: Config) -> None:
-    """Raises Refused `store.missing` where a node that had stores has none: most often its disk is not mounted."""
+    """Raise Refused `store.missing` if the data folder has no stores, usually because its disk is not mounted."""
     if not {*names_in(config.data_dir)} & {*FOLDERS, RESTORED_FOLDER}:
         raise Refused("store.missing", f"no store in {config.data_dir}{unmounted(config.data_dir)}")
 
@@ -126,7 +123,7 @@ def _make_stores(config: Config) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Stores:
-    """What a node keeps on disk, open."""
+    """A node's open stores."""
 
     chain: KeyValue
     promises: Promises
@@ -160,9 +157,9 @@ def open_stores(config: Config, owner: bytes, stack: ExitStack) -> Stores:
 
 
 def own_buffer_bytes(bytes_max: int, owner: bytes) -> int:
-    """The chain's write buffer: three to four quarters of the setting, by the node.
+    """Return the chain's write buffer size, between 75% and 100% of the setting depending on the node.
 
-    All nodes write the same rows, so with equal buffers all would merge at the same moment, and no quorum be spared.
+    All nodes write the same rows, so equal buffers would make them all compact at once and stall the quorum.
     """
     return bytes_max - bytes_max // BUFFER_SPREAD_PARTS * owner[0] // 256
 
@@ -170,9 +167,9 @@ def own_buffer_bytes(bytes_max: int, owner: bytes) -> int:
 def open_envelopes(
     config: Config, store: KeyValue, stack: ExitStack, clock_ms: Callable[[], int] = wall_ms
 ) -> EnvelopeStore:
-    """The institution's envelopes: in the vault's own store, or in an object store with that as its index.
+    """Open the envelope store: the local vault, or an object store with the local one as its index.
 
-    Does not wait for an object store. Raises Refused `store.*`, `vault.no_client`, `config.*`.
+    It does not wait for the object store. Raises Refused `store.*`, `vault.no_client`, `config.*`.
     """
     section = config.s3
     if not section.bucket:
@@ -209,16 +206,15 @@ OpenStores = Callable[[Config, bytes, ExitStack], Stores]
 def renew_stores(
     config: Config, *, even_if_sound: bool = False, progress: Progress = lambda done, total: None
 ) -> list[Path]:
-    """Begin anew what is damaged of chain and promise; the node synchronises from its peers afterwards.
+    """Reset a damaged chain or vote log, so that the node resynchronises from its peers. Return the folders set aside.
 
-    The old store is set aside, not deleted: it may be evidence. The promise stays, since it is this validator's word,
-    unless it is damaged: then the node is one that knows of no word it gave (the restart rule of consensus,
-    docs/internals/consensus.md). Vault and shares stay: nobody can be asked for them. Returns what was set aside.
+    Old stores are kept as possible evidence. An intact vote log is kept; without one, the restart rule applies
+    (docs/internals/consensus.md). The vault and shares are always kept, because peers cannot replace them. An
+    intact chain is kept too, unless `note_contradiction` marked it as diverged.
 
-    A chain that is sound stays too. It counts as damaged where the network has certified another state than its own
-    (`note_contradiction`). Raises Refused `store.sound` where nothing is damaged, unless the operator insists with
-    `even_if_sound`; `store.locked` while the node runs, `rules.missing`, `genesis.malformed`, `config.*`, and whatever
-    keeps a sound store from being opened (`runtime.disk_errors`, `store.wrong_chain`, `store.missing`).
+    Raises Refused `store.sound` if nothing is damaged and `even_if_sound` is false, `store.locked` while the node
+    runs, `rules.missing`, `genesis.malformed`, `config.*`, and the errors of opening a store
+    (`runtime.disk_errors`, `store.wrong_chain`, `store.missing`).
     """
     genesis = read_genesis(config)
     owner = promise_owner(genesis.chain_id, load_node_key(config.key_path).public)
@@ -255,8 +251,10 @@ def renew_stores(
 
 
 def note_contradiction(config: Config, reason: str) -> None:
-    """The network has certified another state than this chain's: say so beside it, for `renew_stores`. A disk that does
-    not take the note changes nothing: the next start comes to the same end, and notes it then."""
+    """Mark the chain as diverged from the network, for `renew_stores`.
+
+    A failed write is ignored, because the next start detects the divergence again.
+    """
     with contextlib.suppress(OSError):
         write_atomically(config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE, f"{reason}\n".encode())
 
@@ -270,10 +268,12 @@ def _begin_chain(folder: Path, genesis: Genesis, outcome: Outcome) -> None:
 
 
 def _is_sound(config: Config, chain: Path, genesis: Genesis, progress: Progress | None) -> bool:
-    """Whether a chain's store has nothing to be begun anew for: reads all of it. Without `progress` it is to be begun
-    anew whatever it is, unless it is another network's. Raises Refused as `renew_stores`."""
+    """Read the whole chain store and return whether it is intact.
+
+    Without `progress`, only check its network and return False. Raises Refused like `renew_stores`.
+    """
     if not chain.exists():
-        return False  # it was set aside or removed by somebody; a disk that is not mounted leaves an empty folder
+        return False  # It was moved or removed. An unmounted disk would leave an empty folder.
     if {CONTRADICTED_FILE, DAMAGED_FILE} & {*names_in(chain)}:
         return False
     try:
@@ -296,8 +296,9 @@ def _is_sound(config: Config, chain: Path, genesis: Genesis, progress: Progress 
 
 
 def _require_genesis(config: Config, chain: KeyValue) -> None:
-    """A genesis file that was exchanged or edited is no damage of the store: it is told before anything is compared
-    with it. Raises Refused `store.wrong_chain`."""
+    """Raise Refused `store.wrong_chain` if the genesis file does not match the store, before that can be mistaken for
+    corruption.
+    """
     raw = chain.get(schema.at_height(schema.BLOCK, 0))
     try:
         own = codec.decode(raw or b"", Block, BLOCK_BYTES_MAX).header.chain_id
@@ -307,7 +308,8 @@ def _require_genesis(config: Config, chain: KeyValue) -> None:
     if own != named:
         raise Refused(
             "store.wrong_chain",
-            f"{config.genesis_path} founds chain {named.hex()[:16]}; {config.data_dir} is of chain {own.hex()[:16]}",
+            f"{config.genesis_path} defines chain {named.hex()[:16]}; {config.data_dir} belongs to chain "
+            f"{own.hex()[:16]}",
         )
 
 
@@ -322,7 +324,7 @@ def migrate_stores(config: Config, progress: Progress) -> dict[str, list[int]]:
 
 
 def migrate_folders(folder: Path, progress: Progress) -> dict[str, list[int]]:
-    """The same for the stores in a folder, by the name of each."""
+    """Migrate the stores in a folder, and return their formats by store name."""
     formats: dict[str, list[int]] = {}
     for kind in (CHAIN_FOLDER, VAULT_FOLDER, SHARES_FOLDER):
         store = LevelKV(folder / kind)
@@ -334,7 +336,7 @@ def migrate_folders(folder: Path, progress: Progress) -> dict[str, list[int]]:
 
 
 def request_staging(config: Config) -> None:
-    """See that the node begins with a snapshot at its next start, or goes on fetching one."""
+    """Make the node start or resume a snapshot sync at its next start."""
     if not is_staging(config):
         LevelKV(config.data_dir / SYNCING_FOLDER, create=True).close()
 
@@ -345,8 +347,10 @@ def is_staging(config: Config) -> bool:
 
 
 def open_staging(config: Config) -> KeyValue:
-    """The chain's store in the making, as far as it is; one that another program began, or that a crash damaged, is
-    begun anew. Raises Refused `store.*`."""
+    """Open the snapshot staging store.
+
+    It is reset if another version created it or a crash damaged it. Raises Refused `store.*`.
+    """
     folder = config.data_dir / SYNCING_FOLDER
     if DAMAGED_FILE in names_in(folder):
         shutil.rmtree(folder)
@@ -368,20 +372,20 @@ def open_staging(config: Config) -> KeyValue:
 
 
 def drop_staging(config: Config) -> None:
-    """Forget what was fetched of a snapshot: it is not wanted any more."""
+    """Delete a partly fetched snapshot."""
     shutil.rmtree(config.data_dir / SYNCING_FOLDER)
 
 
 def complete_staging(config: Config) -> None:
-    """The store in the making is whole, synced and closed: say so by its name, durably."""
+    """Durably mark the synced and closed staging store as complete by renaming it."""
     (config.data_dir / SYNCING_FOLDER).rename(config.data_dir / SYNCED_FOLDER)
     sync_folder(config.data_dir)
 
 
 def install_restored(config: Config) -> None:
-    """Put the stores that came from a backup in their places, where there are such: after a crash, too.
+    """Move any restored stores into place. This also completes an interrupted move.
 
-    Raises Refused `store.exists` where another store has come there meanwhile.
+    Raises Refused `store.exists` if another store has appeared there.
     """
     restored = config.data_dir / RESTORED_FOLDER
     if not restored.exists():
@@ -389,7 +393,8 @@ def install_restored(config: Config) -> None:
     for name in names_in(restored):
         if names_in(config.data_dir / name):
             raise Refused(
-                "store.exists", f"{config.data_dir / name} is not empty, and {restored} has its like"
+                "store.exists",
+                f"{config.data_dir / name} is not empty, and {restored} holds a store of the same name",
             )
     for name in names_in(restored):
         (restored / name).rename(config.data_dir / name)
@@ -398,9 +403,9 @@ def install_restored(config: Config) -> None:
 
 
 def install_synced(config: Config) -> None:
-    """Put a chain that came as a snapshot in the place of the old one, where there is such a one: after a crash, too.
+    """Replace the chain with a completed snapshot store, if there is one. This also completes an interrupted move.
 
-    The old one is set aside, unless it is shorter than LITTLE_HEIGHTS. Raises Refused `store.locked`.
+    The old chain is set aside, or deleted if it is shorter than LITTLE_HEIGHTS. Raises Refused `store.locked`.
     """
     synced, chain = config.data_dir / SYNCED_FOLDER, config.data_dir / CHAIN_FOLDER
     if not synced.exists():
@@ -414,7 +419,7 @@ def install_synced(config: Config) -> None:
 
 
 def _first_outcome(genesis: Genesis) -> Outcome:
-    """What executing genesis gives, where this program has the rules that the network is founded with.
+    """Execute genesis, and check that this program supports its contracts.
 
     Raises Refused `rules.missing`, `genesis.malformed`.
     """
@@ -426,7 +431,7 @@ def _first_outcome(genesis: Genesis) -> Outcome:
 
 
 def _holds_little(folder: Path) -> bool:
-    """Whether a sound chain is so short that nobody misses it: a newcomer's that began before it knew better."""
+    """Return whether an intact chain is short enough to delete, like that of a node that has just joined."""
     try:
         store = LevelKV(folder)
     except Refused as refusal:
@@ -441,7 +446,7 @@ def _holds_little(folder: Path) -> bool:
 
 
 def _set_aside(folder: Path, why: str = "damaged") -> list[Path]:
-    """Rename a folder to the first free name after its own."""
+    """Rename a folder by appending the reason and the first free number."""
     if not folder.exists():
         return []
     numbers = range(1, ASIDE_MAX + 1)

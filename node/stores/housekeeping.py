@@ -1,9 +1,7 @@
-"""What a node does for its disk beside the chain's work: reads the state after a start, forgets old blocks, measures,
-and reads what nobody reads.
+"""Background storage maintenance: warm the state cache, prune old blocks, measure disk usage, and scrub.
 
-A task of its own, in threads, in small pieces: a commit never waits long behind it. A flipped bit shows when its row
-is read, and an old row may never be: so all of the chain's store is read, a little at a time, over and over. Damage
-halts the node as it does anywhere else.
+The work runs in threads in small steps, so it never delays a commit for long. A flipped bit is detected only when
+its row is read, so the scrub continuously rereads the whole chain store. Corruption halts the node.
 """
 
 from __future__ import annotations
@@ -27,14 +25,14 @@ from consilium.storage.kv import KeyValue
 PAUSE_S: Final = 5.0
 MEASURE_TIMEOUT_S: Final = 60.0
 SCRUB_BYTES: Final = 8 * 1024 * 1024
-"""Read in one round: a hundred gigabytes take about a day."""
+"""The bytes scrubbed per round. A hundred gigabytes take about a day."""
 SCRUB_ROWS: Final = 20_000
 
 _log = structlog.get_logger("consilium.housekeeping")
 
 
 class Housekeeper:
-    """`usage` is what `status` shows: bytes by kind, as of the last measurement."""
+    """Runs storage maintenance. `usage` holds the last disk usage measurement for the status."""
 
     def __init__(
         self,
@@ -56,11 +54,11 @@ class Housekeeper:
         self.usage: Mapping[str, Any] = {}
 
     async def run(self) -> None:
-        """For ever. Raises InvariantBroken where the disk fails."""
+        """Run until cancelled. Raises InvariantBroken if the disk fails."""
         while True:
             if self._keep_blocks:
                 await self._prune()
-            # Too many open files, no rights, a disk that is silent: figures are missing, and no more.
+            # A failed measurement (too many open files, no permission, a hung disk) only loses the figures.
             try:
                 self._warn(
                     await self._measuring.run(
@@ -80,7 +78,7 @@ class Housekeeper:
             await self._rest()
 
     async def _rest(self) -> None:
-        """Until the next round. After a start the time goes into reading the state, before load needs it."""
+        """Wait until the next round, using the time after startup to warm the state cache."""
         loop = asyncio.get_running_loop()
         until_s = loop.time() + PAUSE_S
         while not self._chain.is_warm and loop.time() < until_s:
@@ -88,9 +86,9 @@ class Housekeeper:
         await asyncio.sleep(max(0.0, until_s - loop.time()))
 
     def _warn(self, usage: dict[str, Any]) -> None:
-        """Say once what is about to fail, or has failed without ending the node."""
+        """Store the usage, and log a new disk or vault warning once."""
         if failure := self._vault_failure():
-            usage["warning"] = f"{failure}; start the node again once that is put right"
+            usage["warning"] = f"{failure}; start the node again once that is fixed"
         if usage["warning"] and not self.usage.get("warning"):
             _log.warning("disk.warning", reason=usage["warning"])
         self.usage = usage
@@ -117,7 +115,7 @@ class Housekeeper:
 def measure(
     chain: ChainStore, store: KeyValue, data_dir: Path, keep_blocks: int, write_buffer_bytes: int = 0
 ) -> dict[str, Any]:
-    """Bytes on disk. `chain` is by kind and approximate: what was written last is in LevelDB's log, by no kind yet."""
+    """Measure disk usage. The `chain` breakdown by kind is approximate, because it excludes LevelDB's write-ahead log."""
     merging = Merging(data_dir / CHAIN_FOLDER, write_buffer_bytes)
     space = look([data_dir, *(data_dir / name for name in FOLDERS)], merging)
     return {
@@ -135,7 +133,7 @@ def measure(
 
 
 def folder_bytes(folder: Path) -> int:
-    """What the files of a folder take. A file that goes while they are counted counts nothing."""
+    """Return the total size of a folder's files, ignoring any that are deleted during the count."""
     total = 0
     with os.scandir(folder) as entries:
         for entry in entries:

@@ -1,7 +1,7 @@
-"""Between the machine's `Promise` and the file that keeps it: votes small and often, proposals large and once.
+"""Persist and reload the replica's vote log entry (`Promise`).
 
-A proposal is kept with its batches' bytes, so that a validator that prepared a block can always serve and execute it,
-whatever else the crash took.
+Votes are small and written often. Each proposal is written once with its batches, so a validator that prepared a
+block can always serve and execute it after a crash.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ class _KeptProposal(codec.Wire, frozen=True):
 
 
 def promise_owner(chain_id: bytes, key: bytes) -> Digest:
-    """Whose word a promise folder holds (32 bytes): this validator's, on this network."""
+    """Return the 32-byte owner id of a vote log, which binds it to a validator key and a network."""
     return _OWNER.digest(chain_id, key)
 
 
 class PromiseKeeper:
-    """Implements `driver.Keeper` on a promise store. Blocks for a sync: call it from a thread.
+    """Writes vote log entries for the driver. It blocks on a sync, so call it in a thread.
 
-    `synced` is told, in that thread, how many seconds it took.
+    `synced` is called in that thread with the duration in seconds.
     """
 
     def __init__(self, promises: Promises, synced: Callable[[float], None] | None = None) -> None:
@@ -47,7 +47,7 @@ class PromiseKeeper:
         self._synced = synced
 
     def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None:
-        """Durable on return. Raises InvariantBroken where a batch of a promised block is not at hand."""
+        """Durably store a vote log entry. Raises InvariantBroken if one of its batches is not available."""
         started = stopwatch_s()
         names: list[bytes] = []
         for block in promise.proposals:
@@ -59,7 +59,9 @@ class PromiseKeeper:
             for digest in block.batches:
                 batch = batches(digest)
                 if batch is None:
-                    raise InvariantBroken(f"block {name.hex()[:16]} is promised without its batches")
+                    raise InvariantBroken(
+                        f"cannot log a vote for block {name.hex()[:16]} without its batches"
+                    )
                 raws.append(batch.raw)
             self._promises.keep(name, codec.encode(_KeptProposal(block, raws)))
         self._promises.save(codec.encode(promise.votes), names)
@@ -68,9 +70,9 @@ class PromiseKeeper:
 
 
 def recall(promises: Promises, chain_id: bytes) -> tuple[Promise | None, list[VerifiedBatch]]:
-    """What was promised last, with the batches of its proposals. Verifies each signature: call it from a thread.
+    """Load the last vote log entry and its batches. This verifies every signature, so use a thread.
 
-    Raises Refused `promise.corrupt` where what was kept is not what this program keeps.
+    Raises Refused `promise.corrupt` if the stored data is invalid.
     """
     kept = promises.load()
     if kept.votes is None:

@@ -1,8 +1,8 @@
-"""Building receipts from the store: the half that `ledger/receipt.py`, which verifies them, does not know.
+"""Build receipts from the chain store. `ledger/receipt.py` verifies them.
 
-Everything here is read from committed blocks; a receipt of what the next header has not certified yet is refused.
-`since` is always the height of a header that the verifier trusts, None where it is genesis: the receipt then starts
-there, or hangs from it without any seal, where it is the later one. Calls block for the disk: make them from a thread.
+A fact must be certified by the next header. `since` is the height of a header that the verifier trusts, or None for
+genesis. The receipt starts from that header, and needs no signatures if that header is the later one. Calls block
+on disk I/O, so use a thread.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from consilium.storage.chain import ChainStore, Place
 
 
 class ReceiptBuilder:
-    """Receipts of one chain."""
+    """Builds receipts for one chain."""
 
     def __init__(self, store: ChainStore, genesis: Genesis) -> None:
         self._store = store
@@ -45,9 +45,9 @@ class ReceiptBuilder:
         self._changes: dict[int, SetChange] = {}
 
     def transaction(self, transaction: bytes, since: int | None = None) -> bytes:
-        """That a transaction is in a block.
+        """Build a receipt that a transaction is in a block.
 
-        Raises Refused `transaction.unknown`, `chain.before_snapshot`, and as `state` for `since`.
+        Raises Refused `transaction.unknown`, `chain.before_snapshot`, and the errors of `state` for `since`.
         """
         place = self._place(transaction)
         header = self._store.header(place.height)
@@ -64,9 +64,9 @@ class ReceiptBuilder:
         return self._receipt(statement, header, None, since)
 
     def verdict(self, transaction: bytes, since: int | None = None) -> bytes:
-        """What became of a transaction.
+        """Build a receipt for a transaction's outcome.
 
-        Raises Refused `transaction.unknown`, `receipt.not_certified`, and as `state` for `since`.
+        Raises Refused `transaction.unknown`, `receipt.not_certified`, and the errors of `state` for `since`.
         """
         place = self._place(transaction)
         header = self._certifying(place.height)
@@ -80,7 +80,7 @@ class ReceiptBuilder:
         return self._receipt(statement, header, None, since)
 
     def state(self, key: bytes, height: int | None, since: int | None = None) -> bytes:
-        """That a key held its value, or none, after `height` (None: the newest certified).
+        """Build a receipt for a key's value or absence after `height` (None for the newest certified).
 
         Raises Refused `receipt.not_certified`, `chain.height_pruned`, `chain.unknown_height`,
         `receipt.too_many_changes`.
@@ -91,16 +91,18 @@ class ReceiptBuilder:
         return self._receipt(StateStatement(key, value, proof), header, None, since)
 
     def extend(self, raw: bytes, to_height: int | None = None, since: int | None = None) -> bytes:
-        """The same fact, hung from the header at `to_height` (None: from the trusted one, else from the tip).
+        """Extend a receipt to the header at `to_height`, by default the trusted header or else the tip.
 
-        The receipt comes from elsewhere: it is checked before it is given back. Raises Refused `codec.*`,
-        `receipt.wrong_version`, `receipt.wrong_chain`, `receipt.invalid`, `receipt.cannot_extend`,
-        `receipt.too_many_changes`, `chain.unknown_height`, `chain.height_pruned`.
+        The input is untrusted, so the result is verified. Raises Refused `codec.*`, `receipt.wrong_version`,
+        `receipt.wrong_chain`, `receipt.invalid`, `receipt.cannot_extend`, `receipt.too_many_changes`,
+        `chain.unknown_height`, `chain.height_pruned`.
         """
         receipt = decode_receipt(raw)
         header = receipt.header
         if header.chain_id != self._genesis.chain_id:
-            raise Refused("receipt.wrong_chain", f"it is of chain {header.chain_id.hex()[:16]}…")
+            raise Refused(
+                "receipt.wrong_chain", f"the receipt belongs to chain {header.chain_id.hex()[:16]}…"
+            )
         if header.height > self._store.tip.height or self._store.header(header.height) != header:
             raise Refused("receipt.invalid", f"its header at {header.height} is not this chain's")
         if to_height is None:
@@ -129,7 +131,7 @@ class ReceiptBuilder:
         return self._store.header(height + 1)
 
     def _find(self, transaction: bytes, height: int) -> tuple[int, Batch, int]:
-        """The batch of a block that holds a transaction, and its place there."""
+        """Return the index of the batch that holds a transaction, the batch, and the transaction's index in it."""
         for batch_index, raw in enumerate(self._store.batches(height)):
             batch = codec.decode(raw, Batch, BATCH_BYTES_MAX)
             for index, signed in enumerate(batch.transactions):
@@ -140,7 +142,7 @@ class ReceiptBuilder:
     def _receipt(
         self, statement: Statement, header: Header, to_height: int | None, since: int | None
     ) -> bytes:
-        """Hang a statement from the header at `to_height`; from its own, or a later trusted one, where None."""
+        """Encode a receipt whose top header is at `to_height`, by default the statement's own or a later trusted one."""
         if to_height is None:
             to_height = header.height if since is None else max(header.height, since)
         top, extension = header, None
@@ -152,7 +154,7 @@ class ReceiptBuilder:
             raise Refused("receipt.cannot_extend", f"the trusted header is at {since}, above {to_height}")
         sealing, start = None, None
         changes: list[SetChange] = []
-        if since != to_height:  # under a header that is trusted itself, nothing needs a seal
+        if since != to_height:  # A trusted top header needs no commit signatures.
             sealing = self._sealing(to_height)
             start = None if since is None else self._start(since)
             changes = self._set_changes(0 if since is None else since, to_height)
@@ -182,12 +184,12 @@ class ReceiptBuilder:
 
 
 def merkle_path(leaf: bytes, proof: InclusionProof) -> MerklePath:
-    """The inclusion proof of a leaf's data in the form that receipts have: sides instead of place and length."""
+    """Convert an inclusion proof to the receipt format, which has direction bits instead of an index and size."""
     running, place, last, left = leaf_hash(leaf), proof.index, proof.size - 1, 0
     for level, sibling in enumerate(proof.path):
         while place == last and not place & 1:  # levels where this node rose without a sibling
             place, last = place >> 1, last >> 1
-        if place & 1 and sibling != running:  # beside an equal sibling, the right side is the rule
+        if place & 1 and sibling != running:  # With an equal sibling, the right side is canonical.
             left |= 1 << level
         running = node_hash(sibling, running) if place & 1 else node_hash(running, sibling)
         place, last = place >> 1, last >> 1
@@ -201,7 +203,7 @@ def sealing_of(certificate: CommitCertificate) -> Sealing:
 
 
 def sealing_at(store: ChainStore, height: int) -> Sealing:
-    """The sealing of a height. Raises Refused `receipt.not_certified`, `chain.*`."""
+    """Return the compact commit certificate of a height. Raises Refused `receipt.not_certified`, `chain.*`."""
     certificate = store.certificate(height)
     if certificate is None:
         raise Refused("receipt.not_certified", "the genesis block has no certificate")
@@ -209,7 +211,7 @@ def sealing_at(store: ChainStore, height: int) -> Sealing:
 
 
 def set_change_at(store: ChainStore, height: int) -> SetChange:
-    """The change of the validator set that the header at `height` hands over by. Raises Refused `chain.*`."""
+    """Return the validator set change in the header at `height`. Raises Refused `chain.*`."""
     header = store.header(height)
     before = store.validators(header.validators_hash)
     following = store.validators(header.next_validators_hash)
@@ -217,7 +219,7 @@ def set_change_at(store: ChainStore, height: int) -> SetChange:
 
 
 def set_change(header: Header, sealing: Sealing, before: ValidatorSet, following: ValidatorSet) -> SetChange:
-    """What a header that hands over to another set says, as a difference."""
+    """Express a validator set change as removed indexes and added validators."""
     kept = frozenset(following.validators)
     there = frozenset(before.validators)
     return SetChange(

@@ -1,7 +1,8 @@
-"""Searching all of the state in the background: it is ordered by hashes, so nothing less finds all entries of a kind.
+"""Scan the whole state in the background. State is ordered by hash, so finding all entries of a kind needs a full
+scan.
 
-Ten million keys take the interpreter for half a minute, and blocks would take twice as long meanwhile. So a search
-reads a page at a time, and rests. The state is not held still: what changes is found as it was or as it is.
+Ten million keys hold the GIL for half a minute, which would double block times. The scan therefore reads a page at
+a time and pauses. It does not use a snapshot, so a concurrent change may or may not be seen.
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ from consilium.storage.chain import ChainStore
 
 PAGE_ROWS: Final = 4_096
 UNRESTED_PAGES: Final = 16
-"""A small state is searched at once."""
+"""The number of pages read without pausing, so that a small state is scanned immediately."""
 REST_FACTOR: Final = 30
-"""The rest after a page is so many times the CPU time that it took."""
+"""The pause after a page, as a multiple of its CPU time."""
 
 Row = tuple[bytes, bytes, bytes]
 """Key hash, key, value."""
@@ -25,7 +26,7 @@ _T = TypeVar("_T")
 
 
 async def search(chain: ChainStore, pick: Callable[[Iterator[Row]], Iterable[_T]]) -> list[_T]:
-    """What `pick` makes of each page of the state's rows. It is called in a thread."""
+    """Apply `pick` to each page of state rows in a thread, and return all results."""
     found: list[_T] = []
 
     def read(after: bytes) -> tuple[bytes | None, float]:

@@ -1,4 +1,4 @@
-"""What logs share that an institution answers for: each entry names the one before by its hash, and is signed."""
+"""Shared code for an institution's signed, hash-chained logs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consilium.ledger.crypto import Digest, SigningKey, verify
 
 
 class Entry(Protocol):
-    """An entry of such a log."""
+    """An entry of a hash-chained log."""
 
     @property
     def institution(self) -> bytes: ...
@@ -39,7 +39,7 @@ _E = TypeVar("_E", bound=Wire)
 
 
 def placed(entry: _E, institution: bytes, sequence: int, previous: bytes) -> _E:
-    """The entry at its place."""
+    """Return the entry with its institution, sequence number and predecessor hash set."""
     return msgspec.structs.replace(entry, institution=institution, sequence=sequence, previous=previous)
 
 
@@ -49,15 +49,15 @@ def signed(entry: Entry, key: SigningKey) -> tuple[bytes, bytes]:
 
 
 def newer(raw: bytes, sequence: int, known: int) -> str:
-    """What is to say of the bytes of a logged entry that only a newer program reads; empty where it is none."""
-    version = codec.leading_version(raw[1:])  # behind the head of the array: the entry comes first
+    """Return an error message if a stored entry has a newer version than `known`, or else an empty string."""
+    version = codec.leading_version(raw[1:])  # Skip the outer array's header. The entry is its first element.
     if version is None or version <= known:
         return ""
     return f"entry {sequence} is of version {version}: a newer program wrote it, and this one knows {known}"
 
 
 def flaw(logged: Logged, institution: bytes, sequence: int, previous: bytes) -> str:
-    """Why an entry cannot stand at a place; empty where it can."""
+    """Return why an entry is invalid at this position in the log, or an empty string."""
     entry = logged.entry
     if (entry.sequence, entry.previous, entry.institution) != (sequence, previous, institution):
         return f"entry {sequence} does not follow from the one before"

@@ -1,6 +1,6 @@
-"""How much room the disks below a node's data still have: said while there is time to make some.
+"""Check the free space of the node's data disks, and warn before they fill up.
 
-A full disk ends the node (`store.full`). Data may lie on several disks, one for each folder, so each is looked at.
+A full disk stops the node (`store.full`). Each store folder may be on a different disk, so each is checked.
 """
 
 from __future__ import annotations
@@ -11,38 +11,43 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 FREE_BYTES_LOW: Final = 2 * 1024 * 1024 * 1024
-"""A busy network writes some gigabytes a day: this leaves hours, beside what a merge takes."""
+"""The warning threshold, on top of the space for a compaction.
+
+A busy network writes a few gigabytes a day, so this leaves hours.
+"""
 MERGED_TABLES_MAX: Final = 12
-"""LevelDB merges level 0 from four tables on, and lets it grow to twelve. Each is as large as the write buffer, and
-all are written anew before one is deleted."""
+"""LevelDB compacts level 0 from four tables and lets it grow to twelve.
+
+Each is the size of the write buffer, and all are rewritten before any is deleted.
+"""
 FREE_FILES_LOW: Final = 1_000
 MIB: Final = 1024 * 1024
 
 
 class Space(NamedTuple):
-    """The least that any of the disks has free, and which of them have little, in words; "" while none has."""
+    """The lowest free space of the disks, and a warning message that is empty if all have enough."""
 
     free_bytes: int
     warning: str
 
 
 class Merging(NamedTuple):
-    """The chain's store, whose disk needs room for a merge: its folder, and `[storage] write_buffer_bytes`."""
+    """The chain store's folder and `[storage] write_buffer_bytes`, which determine the space that a compaction needs."""
 
     folder: Path
     write_buffer_bytes: int
 
     def room_bytes(self, device: int) -> int:
-        """What a merge takes of a disk."""
+        """Return the space that a compaction needs on a device."""
         try:
             is_its = self.folder.stat().st_dev == device
         except OSError:
-            is_its = True  # it is not made yet, and may come to lie there
+            is_its = True  # The folder does not exist yet, and may be created on this device.
         return MERGED_TABLES_MAX * self.write_buffer_bytes if is_its else 0
 
 
 def look(folders: Iterable[Path], chain: Merging | None = None) -> Space:
-    """Of the disks that these folders lie on. One that cannot be looked at is one to warn of."""
+    """Check the disks that hold these folders. An inaccessible disk causes a warning."""
     seen: set[int] = set()
     free: list[int] = []
     warnings: list[str] = []

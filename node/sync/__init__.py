@@ -1,1 +1,1 @@
-"""Catching up, and helping others to: blocks, snapshots, and who is asked for them."""
+"""Block and snapshot synchronisation, both fetching and serving."""

@@ -1,9 +1,8 @@
-"""Who says how far it is, and who is asked next: what a node that catches up knows of its peers.
+"""Track peers' claimed heights, and choose which peer to ask for blocks next.
 
-A claim is a hint and nothing more: it names whom to ask, once. Whoever cannot show what it claims loses the claim, and
-is left alone for a while, longer each time. Where as many validators claim a height that one of them must be honest, it
-is *corroborated*; what a single peer boasts of is asked for as well (it may be the only honest one here), with less
-patience.
+A claim is only a hint. A peer that cannot serve what it claimed loses the claim and is backed off exponentially. A
+height is *corroborated* if f+1 validators claim it. A single peer's claim is followed too, because it may be the
+only honest one, but with a shorter timeout.
 """
 
 from __future__ import annotations
@@ -17,26 +16,29 @@ from consilium.consensus.context import HeightContext
 from consilium.runtime.retry import Retry
 
 BACKOFF: Final = Retry(first_s=1.0, max_s=32.0)
-"""A peer that did not bring us forward is not asked for so long: twice as long each time, up to the maximum."""
+"""The backoff for a peer that failed to serve blocks."""
 FAILURES_MAX: Final = 8
 PEERS_MAX: Final = 512
-"""So many peers' claims are remembered."""
+"""The number of peers whose claims are tracked."""
 
 
 @dataclass(slots=True)
 class PeerTip:
-    """A peer that says how far it is. `failures` counts what it did not show in a row."""
+    """A peer's claimed height and its count of consecutive failures."""
 
     tip: int = 0
     failures: int = 0
     again_s: float = 0.0
-    """Not asked before this time of the loop."""
+    """The event loop time before which the peer is not asked."""
     turn: int = 0
-    """When it was asked last, in requests."""
+    """The number of the last request sent to the peer."""
 
 
 class PeerTips:
-    """See the module. `observer` is this node's key where it does not vote: it asks others that do not vote first."""
+    """Peers' claimed heights.
+
+    `observer` is this node's key if it does not vote, and makes it prefer other observers.
+    """
 
     def __init__(
         self,
@@ -51,7 +53,7 @@ class PeerTips:
         self.peers: dict[bytes, PeerTip] = {}
 
     def hear(self, peer: bytes, height: int) -> None:
-        """A peer says that it has decided `height`. A lower claim than before changes nothing."""
+        """Record a peer's claimed height. A lower claim than before is ignored."""
         known = self.peers.get(peer)
         if known is None:
             if len(self.peers) >= PEERS_MAX and not self._forget_one():
@@ -60,7 +62,7 @@ class PeerTips:
         known.tip = max(height, known.tip)
 
     def _forget_one(self) -> bool:
-        """Make room: whoever is not connected may go."""
+        """Evict one disconnected peer, and return whether there was one."""
         connected = self._connected()
         gone = next((peer for peer in self.peers if peer not in connected), None)
         if gone is not None:
@@ -69,33 +71,34 @@ class PeerTips:
 
     @property
     def corroborated(self) -> int:
-        """The highest tip that an honest validator claims: so many claim it that one of them is."""
+        """The highest tip that f+1 validators claim, so that at least one is honest."""
         validators = self._context().validators
         tips = sorted((one.tip for key, one in self.peers.items() if key in validators), reverse=True)
         return tips[validators.f] if len(tips) > validators.f else 0
 
     @property
     def best(self) -> int:
-        """The highest tip that anybody claims."""
+        """The highest tip that any peer claims."""
         return max((one.tip for one in self.peers.values()), default=0)
 
     def failed(self, peer: bytes, first: int) -> None:
-        """It did not show the block at `first`, which it claims to have."""
+        """Back off a peer that failed to serve the block at `first`."""
         known = self.peers.get(peer)
         if known is None:
             return
         known.again_s = asyncio.get_running_loop().time() + BACKOFF.delay_s(known.failures + 1)
         known.failures = min(known.failures + 1, FAILURES_MAX)
-        known.tip = first - 1  # it claimed what it could not show
+        known.tip = first - 1  # Discard the part of the claim that it could not serve.
 
     def succeeded(self, peer: bytes) -> None:
-        """It brought us forward."""
+        """Reset a peer's failure count."""
         if peer in self.peers:
             self.peers[peer].failures = 0
 
     def next_peer(self, wanted: int, but: Collection[bytes] = ()) -> bytes | None:
-        """Who claims to have the block and may be asked: in turn, so that whoever is slow or stingy delays us once. It
-        is noted as asked."""
+        """Choose the next available peer that claims the height, in round-robin order, so that a slow peer delays only
+        once.
+        """
         connected, now_s = self._connected(), asyncio.get_running_loop().time()
         candidates = [
             key

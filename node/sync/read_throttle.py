@@ -1,7 +1,7 @@
-"""Reading the store for peers: in a thread, a few at a time; for those who do not vote with a rest after each answer.
+"""Throttle store reads on behalf of peers.
 
-Validators that lag are helped at once: the network needs them. Everybody else shares one reader that rests longer than
-it works, so however many ask, and however often, they take less than half of a core, and no vote waits for them.
+Lagging validators are served immediately, because the network needs them. All other peers share one reader that
+pauses after each response, so together they use less than half a core and never delay votes.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from typing import Final, ParamSpec, TypeVar
 
 VALIDATORS_AT_ONCE: Final = 2
 REST_SHARE: Final = 2.0
-"""After an answer that took t, the reader rests for so many t: at most a third of a core goes into it."""
+"""The pause after a response, as a multiple of its read time. This limits the reader to a third of a core."""
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 
 class ReadThrottle:
-    """See the module."""
+    """Runs reads for peers in threads, with priority for validators."""
 
     def __init__(self, rest_share: float = REST_SHARE) -> None:
         self._rest_share = rest_share
@@ -34,9 +34,9 @@ class ReadThrottle:
     async def for_other(
         self, answer: Callable[[_T], object], read: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs
     ) -> None:
-        """Read for somebody else, hand the result to `answer`, and rest."""
+        """Read for a non-validator, pass the result to `answer`, and pause."""
         async with self._others:
-            # The loop's own clock: on a loop over simulated time the rest must not depend on the machine.
+            # Use the loop's clock, so that the pause is deterministic under simulated time.
             clock = asyncio.get_running_loop().time
             started_s = clock()
             result = await asyncio.to_thread(read, *args, **kwargs)

@@ -1,7 +1,7 @@
-"""Requests to peers and their answers, each of which names its request.
+"""Send snapshot requests to peers and match their responses.
 
-An answer to nothing that was asked is a fault, small, and so is a second one; one that comes after its time is dropped
-without blame. Answers are decoded in a thread: they may be megabytes.
+An unsolicited or duplicate response is a minor fault, and a late one is dropped without penalty. Responses may be
+megabytes, so they are decoded in a thread.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ Key = tuple[bytes, int, object]
 
 @dataclass(frozen=True, slots=True)
 class _Shape:
-    """How a kind of answer is read, and which request it names."""
+    """A response type, and a function that extracts the request that it answers."""
 
     type: Any
     request: Callable[[Any], object]
@@ -47,20 +47,20 @@ SHAPES: Final[dict[int, _Shape]] = {
     Kind.RUN: _Shape(RunAnswer, lambda answer: answer.last),
     Kind.LEAVES: _Shape(LeavesAnswer, lambda answer: answer.last),
 }
-"""Every kind that answers."""
+"""The response types by message kind."""
 
 
 class Requests:
-    """See the module. Lives on one event loop; what is open is bounded by who asks."""
+    """Tracks outstanding snapshot requests on one event loop. Callers bound their number."""
 
     def __init__(self, send: Send) -> None:
         self._send = send
         self._open: dict[Key, asyncio.Future[Any]] = {}
         self._late: dict[Key, int] = {}
-        """How many answers may still come of what nobody waits for any more."""
+        """The number of responses that may still arrive for each abandoned request."""
 
     async def offer(self, peer: bytes, height: int | None, timeout_s: float) -> SnapshotOffer | None:
-        """Which snapshot a peer has; None where it does not say."""
+        """Request a peer's snapshot manifest. Return None if it does not respond."""
         answer: SnapshotOffer | None = await self._ask(
             (peer, Kind.SNAPSHOT_OFFER, height), Kind.SNAPSHOT_REQUEST, SnapshotRequest(height), timeout_s
         )
@@ -97,7 +97,7 @@ class Requests:
             self._expect_late(key)
             return None
         except asyncio.CancelledError:
-            self._expect_late(key)  # who asked has gone: no fault of who answers
+            self._expect_late(key)  # The caller was cancelled, so a late response is not the peer's fault.
             raise
         finally:
             del self._open[key]
@@ -108,7 +108,7 @@ class Requests:
         self._late[key] = self._late.get(key, 0) + 1
 
     async def take(self, peer: bytes, kind: int, body: bytes) -> None:
-        """An answer of one of SHAPES' kinds. Raises PeerFault where it is none, or nobody asked for it."""
+        """Handle a response. Raises PeerFault if it is malformed or unsolicited."""
         shape = SHAPES[kind]
         try:
             answer = await checked(codec.decode, body, shape.type, LIMITS[kind])
@@ -119,8 +119,8 @@ class Requests:
         if waiting is not None and not waiting.done():
             waiting.set_result(answer)
         elif waiting is not None and waiting.cancelled():
-            pass  # its time ended this very moment
+            pass  # The request has just timed out.
         elif self._late.get(key):
             self._late[key] -= 1
         else:
-            raise PeerFault("an answer to what was not asked", UNASKED_WEIGHT)
+            raise PeerFault("the peer sent an unsolicited response", UNASKED_WEIGHT)

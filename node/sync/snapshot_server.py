@@ -1,9 +1,8 @@
-"""The snapshots that this node holds for others, and how it gives them out.
+"""Take state snapshots and serve them to other nodes.
 
-One is taken with the first block of each period of block time, so that all nodes have one of the same height and a
-newcomer can ask several at once; and one with the first block after a start, so that there is one at all. The newest
-few are held. Giving them out is reading with rests (node/sync/read_throttle.py), so that votes and blocks never wait
-for a newcomer.
+A snapshot is taken at the first block of each period of block time, so that all nodes have the same height and a
+joining node can fetch from several. Another is taken at the first block after startup. The newest few are kept.
+Reads are throttled (node/sync/read_throttle.py), so serving never delays consensus.
 """
 
 from __future__ import annotations
@@ -54,7 +53,10 @@ _log = structlog.get_logger("consilium.snapshots")
 
 
 class SnapshotServer:
-    """See the module. `every_ms` is the period of block time; 0 takes none, and serves blocks and receipts alone."""
+    """Holds and serves snapshots.
+
+    `every_ms` is the period in block time; with 0, only blocks and receipts are served.
+    """
 
     def __init__(
         self,
@@ -74,12 +76,14 @@ class SnapshotServer:
 
     @property
     def heights(self) -> list[int]:
-        """Of the snapshots that are held, ascending."""
+        """The heights of the held snapshots, in ascending order."""
         return [snapshot.height for snapshot in self._held]
 
     def committed(self, commit: Commit) -> None:
-        """A block was committed, and none since. On the event loop: taking a snapshot reads one row, and copies the
-        branches that wait, in some milliseconds at most."""
+        """Take a snapshot if one is due and the block is still the tip.
+
+        This runs on the event loop, and takes at most a few milliseconds.
+        """
         header = commit.block.header
         if not self._every_ms or header.height != self._store.tip.height:
             return
@@ -95,13 +99,13 @@ class SnapshotServer:
             gone.close()
 
     def close(self) -> None:
-        """Let go of all of them."""
+        """Release all snapshots."""
         for snapshot in self._held:
             snapshot.close()
         self._held.clear()
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A request of one of KINDS. Raises Refused for bytes that are none."""
+        """Handle a request of one of KINDS. Raises Refused if it is malformed."""
         match kind:
             case Kind.SNAPSHOT_REQUEST:
                 asked = codec.decode(body, SnapshotRequest, LIMITS[kind])
@@ -184,8 +188,11 @@ class SnapshotServer:
 
 
 def make_manifest(store: ChainStore, height: int) -> Manifest:
-    """Why the state after `height` may be believed. Raises Refused `chain.*` where the next height is not here yet, or
-    certificates that it needs are not kept any more; `receipt.too_many_changes` where nobody could read it."""
+    """Build the manifest that authenticates the state after `height`.
+
+    Raises Refused `chain.*` if the next block or a required certificate is not available, or
+    `receipt.too_many_changes`.
+    """
     heights = store.set_changes(0, height + 2)
     if len(heights) > SET_CHANGES_MAX:
         raise Refused("receipt.too_many_changes", f"{len(heights)} changes; at most {SET_CHANGES_MAX}")

@@ -1,11 +1,11 @@
-"""Snapshots in the life of a node: it holds some for others, and begins with one where it should.
+"""Manage a node's snapshots: serve them to peers, and sync from one when necessary.
 
-It should where it follows nothing yet and the network is far ahead, where its peers have pruned the block that it
-needs, and where the operator asked for it. The chain that it has is served until the new one is complete; then `run`
-returns, and the node starts again on the new one (`node.stores.disk`).
+A node syncs from a snapshot if it is new and far behind, if its peers have pruned the next block, or if the
+operator requests it. It serves its current chain until the new one is complete. `run` then returns, and the node
+restarts on the new chain (`node.stores.disk`).
 
-A program that lacks the network's rules could not go on from there. It keeps the chain that it has, says so, and looks
-again much later; what was fetched stays for the program that has them.
+If this program lacks the snapshot's contract versions, the node keeps its chain, reports that, and retries much
+later. The fetched data is kept for an upgraded program.
 """
 
 from __future__ import annotations
@@ -44,18 +44,20 @@ from consilium.storage.staging import Staging
 KINDS: Final = (*snapshot_server.KINDS, *SHAPES)
 LOOK_S: Final = 1.0
 HEAD_START_S: Final = 60.0
-"""A snapshot that the operator asked for is looked for so long before blocks are fetched."""
+"""How long to look for a requested snapshot before falling back to blocks."""
 RULES_PAUSE_S: Final = 3_600.0
-"""Until the next look at the network's snapshots, where this program lacked its rules: an application may be switched
-off again."""
+"""The delay before retrying after a snapshot needed unsupported contracts.
+
+The application may be deactivated by then.
+"""
 NEW_S: Final = 60.0
-"""So long after its start a node without much of a chain may find that the network is far ahead."""
+"""The period after startup in which a node with a short chain may choose a snapshot because it is far behind."""
 
 _log = structlog.get_logger("consilium.snapshots")
 
 
 class Snapshots:
-    """See the module."""
+    """Coordinates serving and fetching snapshots."""
 
     def __init__(
         self,
@@ -79,7 +81,7 @@ class Snapshots:
         )
         self._fetching: StateSync | None = None
         self._missing = ""
-        """The rules for want of which the last snapshot was of no use."""
+        """The unsupported contracts that made the last snapshot unusable."""
         self._chosen = False
         self._head_start = False
         self._new_until_s = (
@@ -89,7 +91,7 @@ class Snapshots:
         )
 
     def committed(self, commit: Commit) -> None:
-        """A block was committed."""
+        """Take a snapshot of a committed block if one is due."""
         self._server.committed(commit)
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
@@ -100,7 +102,7 @@ class Snapshots:
             await self._requests.take(peer, kind, body)
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`: which snapshots are held, and how far one is that is fetched."""
+        """Return the held snapshots and the progress of any fetch, for `NodeApi.status`."""
         fetching = self._fetching
         return {
             "base_height": self._executor.store.base,
@@ -110,11 +112,11 @@ class Snapshots:
         }
 
     def close(self) -> None:
-        """Let go of what is held: before the store is closed."""
+        """Release the held snapshots. Call this before closing the store."""
         self._server.close()
 
     async def run(self) -> None:
-        """Until the node should start again, on a chain that came as a snapshot; else for ever."""
+        """Run until a snapshot has been fetched and the node must restart on it."""
         requested = is_staging(self._config)
         if requested:
             self._give_head_start()
@@ -131,12 +133,12 @@ class Snapshots:
                     raise
                 await self._wait_for_rules(refusal)
                 continue
-            # Blocks were to be had after all, or nobody gives what is offered.
+            # Blocks turned out to be available, or no peer serves the offered snapshot.
             requested = False
             await in_thread(drop_staging, self._config)
 
     async def _wait_for_rules(self, refusal: Refused) -> None:
-        """The chain that is here goes on as far as it can, and what was fetched is kept."""
+        """Resume block sync and keep the fetched data, then wait before retrying."""
         self._missing = refusal.detail
         _log.error("state_sync.rules_missing", missing=refusal.detail, remedy=refusal.entry.remedy)
         self._head_start = False
@@ -171,8 +173,10 @@ class Snapshots:
             await in_thread(store.close)
 
     def _give_head_start(self) -> None:
-        """Blocks wait a while: who has them is above every snapshot that is held, and would not get what was asked for.
-        Should nobody offer one in that time, blocks are better than nothing."""
+        """Pause block sync for a while, because it would overtake every available snapshot.
+
+        It resumes if no peer offers one in time.
+        """
         self._head_start = True
         self._pause_blocks()
         asyncio.get_running_loop().call_later(HEAD_START_S, self._end_head_start)
@@ -186,8 +190,9 @@ class Snapshots:
         self._pause_blocks()
 
     def _lose(self) -> None:
-        """Until another is chosen, blocks are better than nothing: one peer that offers a snapshot and does not give it
-        must not keep the node from what all others have."""
+        """Resume block sync until another snapshot is chosen, so that a peer that offers one but does not serve it
+        cannot stall the node.
+        """
         self._chosen = False
         self._pause_blocks()
 

@@ -1,11 +1,9 @@
-"""Fetching a snapshot: from several peers at once, each piece checked when it comes, nothing fetched twice.
+"""Fetch a snapshot from several peers in parallel, verifying each piece on arrival.
 
-First every peer is asked what it has; a manifest is proved from genesis before anything else is asked for. Parts of the
-state come from all who have that snapshot; then the blocks below it, and the receipts of the window of repetition, from
-whoever answers. Who lies is at fault and not asked again; who is slow, stingy or gone is asked later, and its piece
-somebody else at once. When nobody has the snapshot any more, another is chosen, and what both share stays.
-
-docs/internals/snapshots.md
+The node first collects manifests and verifies them from genesis. It fetches state parts from all peers that hold
+the snapshot, then the earlier blocks and the receipts of the replay window from any peer. A peer that sends invalid
+data is penalised and dropped. A slow or absent peer is retried later, and its piece is reassigned immediately. If
+the snapshot becomes unavailable, another is chosen and shared parts are reused. See docs/internals/snapshots.md.
 """
 
 from __future__ import annotations
@@ -42,14 +40,14 @@ from consilium.storage.staging import Staging, Wanted
 OFFER_TIMEOUT_S: Final = 5.0
 PIECE_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 2.0
-"""Between two rounds of asking, where nobody had what is needed."""
+"""The delay before retrying if no peer had the data."""
 FAILURE_PAUSE_S: Final = 0.5
 FAILURES_MAX: Final = 3
-"""A peer that fails so often in a row is not asked for more of this snapshot."""
+"""The number of consecutive failures after which a peer is dropped for this snapshot."""
 FRUITLESS_MAX: Final = 3
-"""Snapshots in a row of which not a piece was to be had: whoever offers them does not give them."""
+"""The number of consecutive snapshots without any progress after which the offers are considered useless."""
 REQUESTS_PER_PEER: Final = 2
-"""At a time: one is checked while the other travels."""
+"""The concurrent requests per peer, so that one response is verified while the next is in transit."""
 PEERS_ASKED_MAX: Final = 32
 ENOUGH_SOURCES: Final = 2
 
@@ -57,7 +55,7 @@ _log = structlog.get_logger("consilium.state_sync")
 
 
 class _GoneError(Exception):
-    """Nobody who was asked has what is needed, for now."""
+    """No peer currently has the required data."""
 
 
 @dataclass(slots=True)
@@ -70,7 +68,7 @@ class _Target:
 
 @dataclass(slots=True)
 class _Board:
-    """The parts that are wanted, and how many are being fetched."""
+    """The work queue of state parts, with the number in progress."""
 
     wanted: list[tuple[bytes, bytes]]
     busy: int = 0
@@ -87,7 +85,7 @@ class _Board:
             return self.wanted.pop()
 
     async def done(self, more: list[tuple[bytes, bytes]]) -> None:
-        """A part that was taken is through; these are wanted now (itself again, where it failed)."""
+        """Finish a part and queue the parts in `more`, which include the part itself if it failed."""
         async with self.changed:
             self.busy -= 1
             self.wanted += more
@@ -95,10 +93,10 @@ class _Board:
 
 
 class StateSync:
-    """See the module.
+    """One snapshot synchronisation.
 
-    `trusted` is the hash of a header that the blocks must contain, if the operator knows one. `rules` are all that this
-    program has: a snapshot of a network that runs others is of no use to it.
+    `trusted` is an optional header hash that the blocks must contain. `rules` holds the contract versions that this
+    program supports, and the snapshot must not need others.
     """
 
     def __init__(
@@ -120,24 +118,24 @@ class StateSync:
         self._requests = requests
         self._peers = peers
         self._above = above
-        """A snapshot of this height or below would lead back."""
+        """Returns the local height. Only higher snapshots are useful."""
         self._needed = needed
         self._chosen = chosen
         self._lost = lost
-        """Of what was chosen nothing came; another may be chosen."""
+        """Called if the chosen snapshot yielded nothing, so that another may be chosen."""
         self._trusted = trusted
         self._rules = rules
         self._writing = asyncio.Lock()
         self._failed: dict[bytes, int] = {}
         self._turn = 0
         self._rounds = 0
-        """Of asking for offers: each begins where the one before ended."""
+        """The number of offer rounds, used to rotate through the peers."""
         self._target: _Target | None = None
         self._phase = "asking"
         self._receipts = 0
         self._fruitless = 0
         self.refused = 0
-        """Pieces and manifests that were refused."""
+        """The number of rejected pieces and manifests."""
 
     def status(self) -> dict[str, Any]:
         """For `NodeApi.status`."""
@@ -155,15 +153,15 @@ class StateSync:
 
     @property
     def hopeless(self) -> bool:
-        """Whether what was chosen of late brought nothing, again and again."""
+        """Whether several consecutive snapshots have yielded nothing."""
         return self._fruitless >= FRUITLESS_MAX
 
     async def run(self) -> bool:
-        """Until the staged store is a chain's store; False where it is not needed any more before one was chosen, or
-        after what was chosen brought nothing, again and again.
+        """Fetch until the staged store is a complete chain store. Return False if the snapshot is no longer needed or
+        attempts keep yielding nothing.
 
-        Raises Refused `rules.missing` where this program could not go on from the snapshot, which stays as it is for
-        one that can, and InvariantBroken where the disk fails.
+        Raises Refused `rules.missing`, keeping the staged data, if this program cannot continue from the snapshot.
+        Raises InvariantBroken if the disk fails.
         """
         async for _ in Retry(first_s=RETRY_S).schedule():
             target = self._target = await self._choose()
@@ -212,7 +210,7 @@ class StateSync:
             if offered:
                 best = max(offered, key=lambda height: self._rank(height, offered[height].sources))
                 target = offered[best]
-                # Others may hold it beside a newer or an older one.
+                # Other peers may hold this snapshot in addition to the one that they offered.
                 more = (await self._offers(best, frozenset(target.sources))).get(best)
                 target.sources += [] if more is None else more.sources
                 _log.info("state_sync.chosen", height=best, sources=len(target.sources))
@@ -221,12 +219,12 @@ class StateSync:
         return None
 
     def _rank(self, height: int, sources: list[bytes]) -> tuple[int, int]:
-        """Several sources that did not fail before, then the newest: no one peer decides what is fetched."""
+        """Rank a snapshot by its reliable sources, then its height, so that no single peer decides what is fetched."""
         good = sum(1 for peer in sources if not self._failed.get(peer))
         return min(good, ENOUGH_SOURCES), height
 
     async def _offers(self, height: int | None, but: frozenset[bytes] = frozenset()) -> dict[int, _Target]:
-        """What peers offer that checks, by height."""
+        """Return the peers' valid snapshot offers by height."""
         peers = sorted(self._peers.connected() - but)
         if len(peers) > PEERS_ASKED_MAX:
             first = self._rounds * PEERS_ASKED_MAX % len(peers)
@@ -257,7 +255,7 @@ class StateSync:
         return certified
 
     def _refuse(self, peer: bytes, refusal: Refused) -> None:
-        """A piece was refused: a fault, unless the peer's program is only another."""
+        """Record a rejected piece, and penalise the peer unless it only runs another version."""
         self.refused += 1
         self._failed[peer] = self._failed.get(peer, 0) + 1
         _log.warning("state_sync.refused", peer=peer.hex(), reason=str(refusal))
@@ -304,7 +302,10 @@ class StateSync:
     async def _part(
         self, peer: bytes, height: int, prefix: bytes, expected: bytes
     ) -> list[tuple[bytes, bytes]] | None:
-        """What is wanted after this part; None where the peer did not give it. Raises Refused where it lied."""
+        """Fetch one part and return the child parts to fetch next, or None if the peer did not serve it.
+
+        Raises Refused for invalid data.
+        """
         async with self._writing:
             if await in_thread(self._staging.has_part, prefix, expected):
                 return []
@@ -346,7 +347,7 @@ class StateSync:
         self._receipts = 0
 
     async def _leaves(self, peer: bytes, wanted: list[tuple[int, bytes]]) -> int:
-        """How many of the wanted heights, from the first on, are here now."""
+        """Fetch receipt leaves, and return how many of the leading wanted heights were stored."""
         last = wanted[0][0]
         run = next((n for n, (height, _) in enumerate(wanted) if height != last - n), len(wanted))
         run = min(run, LEAVES_HEIGHTS_MAX)
@@ -363,7 +364,7 @@ class StateSync:
         return len(rows)
 
     async def _from_anybody(self, ask: Callable[[bytes, Any], Any], wanted: Any) -> int:
-        """Ask one peer after the other, in turn, until one gives something. Raises _GoneError where none does."""
+        """Ask peers in turn until one serves the data. Raises _GoneError if none does."""
         peers = sorted(self._peers.connected())
         for _ in peers:
             self._turn += 1

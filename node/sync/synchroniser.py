@@ -1,11 +1,9 @@
-"""Catching up: asking peers for decided blocks, checking them, handing them to the driver.
+"""Block synchronisation: fetch decided blocks from peers, verify them, and pass them to the driver.
 
-No peer has to be trusted, only asked (`node.consensus.decided_blocks`, `node.sync.peer_tips`): one after the other in
-turn. One that sends what does not check is at fault and scored; one that is silent is not waited for alone: another
-is asked as well. Blocks that nobody asked for are refused before they are decoded.
+Peers are untrusted and asked in turn (`node.consensus.decided_blocks`, `node.sync.peer_tips`). Invalid data is
+penalised, and a slow request is hedged with another peer. Unsolicited blocks are rejected before decoding.
 
-Three things happen at once: blocks travel; those that have arrived are checked in threads, signatures and seals; and
-those that were checked are executed and written, as many as came together by one sync.
+Fetching, verification in threads, and execution are pipelined. Blocks that arrive together share one sync.
 """
 
 from __future__ import annotations
@@ -40,36 +38,36 @@ from consilium.runtime.threads import checked
 
 RESPONSE_TIMEOUT_S: Final = 4.0
 HEDGE_S: Final = 1.0
-"""Who has not answered for so long is still listened to, but somebody else is asked as well."""
+"""The delay before a request is also sent to another peer."""
 UNCORROBORATED_HEDGE_S: Final = 0.25
-"""The same of one who alone claims so great a height: nonsense must not keep the node from what others have."""
+"""The hedging delay for an uncorroborated height, so that a false claim cannot stall the node."""
 PATIENCE_S_MIN: Final = 0.001
-"""A clock may stand a little before the time that was waited for."""
+"""The minimum wait, because the clock may read slightly before a deadline."""
 REQUESTS_MAX: Final = 3
 """Peers that are asked for the same blocks at a time."""
 OWED_MAX: Final = 512
 ECHOES_MAX: Final = 3
-"""A network may double a request or its answer; what is not read costs nothing."""
+"""The number of duplicate responses that are dropped without penalty, because the network may duplicate messages."""
 UNASKED_WEIGHT: Final = 20
 GRACE_S: Final = 0.3
 """How long a replica that is one block behind waits for its votes before it asks: usually they are on their way."""
 RELAYS: Final = 2
 RELAY_GRACE_S: Final = 0.02
 AHEAD_MAX: Final = 1
-"""Answers that wait while one is committed and the next is being taken: as many megabytes and more."""
+"""The number of responses queued between fetching and committing. Each can be over a megabyte."""
 CHECK_BYTES: Final = 64 * 1024
-"""Blocks are checked so many at a time: going to a thread and back costs what three signatures cost."""
+"""The bytes of blocks verified per thread hop, which itself costs about three signature checks."""
 TOGETHER_TRANSACTIONS_MAX: Final = 4_096
-"""Of the blocks that are committed together: votes wait for so many at most."""
+"""The limit of transactions committed together, which bounds the delay for votes."""
 NO_BLOCKS: Final = codec.encode(Blocks([]))
-"""The answer of who decided the height and does not keep it any more."""
+"""The response of a peer that has pruned the requested height."""
 STARVED_AFTER_S: Final = 10.0
-"""Peers that answered that they have pruned what is needed, and nobody who had it, for so long."""
+"""How long the next block must be unavailable because of pruning before the node counts as starved."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Run:
-    """What a peer answered to the request for blocks from `first` on; `checking` gives what of it checks."""
+    """A peer's response to a request for blocks from `first`. `checking` yields the blocks that verify."""
 
     peer: bytes
     first: int
@@ -77,7 +75,7 @@ class _Run:
 
 
 class Synchroniser:
-    """A task of its own, on one loop. See the module."""
+    """The background task that fetches missing blocks. Use it from one event loop."""
 
     def __init__(
         self,
@@ -96,32 +94,31 @@ class Synchroniser:
         self._peer_tips = PeerTips(peers.connected, context, observer)
         self._wake = asyncio.Event()
         self._asked: dict[bytes, asyncio.Future[bytes]] = {}
-        """Who is asked now, and its answer."""
+        """The future for each outstanding request, by peer."""
         self._owed: dict[bytes, int] = {}
-        """Who was asked and was not waited for any longer: so many answers may still come."""
+        """The number of responses that may still arrive from each peer for abandoned requests."""
         self._echoes: dict[bytes, int] = {}
-        """Who was asked: so many more answers to the same request are dropped without blame."""
+        """The number of duplicate responses still tolerated from each peer."""
         self._late: tuple[bytes, bytes] | None = None
-        """An answer that came late, of whom; one at a time."""
+        """One buffered late response and its sender."""
         self._chasing = False
         self._fetching: asyncio.Task[None] | None = None
         self._paused = False
         self._pruned: tuple[int, float] | None = None
-        """The height that a peer said it has pruned, and since when it is needed; None once somebody brought us
-        forward."""
+        """The height that a peer reported as pruned, and when. It is cleared on progress."""
 
     def hint(self, peer: bytes, height: int) -> None:
-        """A peer says that it has decided `height`. A hint only: what counts is what it can show."""
+        """Record a peer's unverified claim to have decided `height`."""
         self._peer_tips.hear(peer, height)
         if height >= self._context().height:
             self._wake.set()
 
     def pause(self, paused: bool) -> None:
-        """Ask for nothing, because a snapshot is on its way; or go on with the next hint."""
+        """Pause block sync during a snapshot fetch, or resume it at the next hint."""
         self._paused = paused
 
     def offer(self, peer: bytes, body: bytes) -> None:
-        """Blocks from a peer: the answer to a request. Raises PeerFault where it was asked nothing."""
+        """Accept a peer's response with blocks. Raises PeerFault if it is unsolicited."""
         asked = self._asked.pop(peer, None)
         if asked is not None and not asked.done():
             asked.set_result(body)
@@ -134,15 +131,15 @@ class Synchroniser:
         elif (echoes := self._echoes.get(peer, 0)) > 0:
             self._echoes[peer] = echoes - 1
         else:
-            raise PeerFault("blocks that nobody asked for", UNASKED_WEIGHT)
+            raise PeerFault("the peer sent unsolicited blocks", UNASKED_WEIGHT)
 
     @property
     def best_known(self) -> int:
-        """The highest tip that an honest validator claims: so many claim it that one of them is."""
+        """The highest tip that f+1 validators claim, so that at least one is honest."""
         return self._peer_tips.corroborated
 
     def tip_of(self, peer: bytes) -> int:
-        """The newest height that a peer says it has decided; 0 for one that has said nothing yet."""
+        """Return a peer's claimed height, or 0 if it has made no claim."""
         known = self._peer_tips.peers.get(peer)
         return 0 if known is None else known.tip
 
@@ -153,15 +150,17 @@ class Synchroniser:
 
     @property
     def starved(self) -> bool:
-        """Whether what is needed next is to be had from nobody: an honest validator decided it, and who has it pruned
-        it. One liar cannot say so: neither that there is more, nor for long while the chain grows."""
+        """Whether the next block is decided but has been pruned by the peers.
+
+        One faulty peer cannot fake a higher height, or keep this true while the chain grows.
+        """
         needed = self._context().height
         if self._pruned is None or self._pruned[0] != needed or self.best_known < needed:
             return False
         return asyncio.get_running_loop().time() - self._pruned[1] > STARVED_AFTER_S
 
     async def run(self) -> None:
-        """Follow whoever is ahead, for ever. Dies only of faults of this node."""
+        """Follow peers that are ahead until cancelled. Only a local fault ends the task."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -183,21 +182,26 @@ class Synchroniser:
             while not self._paused and await self._follow():
                 pass
         finally:
-            # Nothing is awaited here: a process that is killed in a simulation closes its coroutines as they stand.
+            # Do not await here, because a simulated kill closes coroutines where they are.
             self._chasing = False
             if self._fetching is not None:
                 self._fetching.cancel()
 
     def _grace_s(self) -> float:
-        """A validator waits for its votes. Of the observers, the few that come first in the order of keys ask at once;
-        the others wait until those have the blocks, and ask them."""
+        """Return the delay before fetching.
+
+        A validator waits for its votes. The first few observers in key order fetch immediately, and the rest wait
+        and fetch from them.
+        """
         if self._observer is None or self._peer_tips.observers_before() >= RELAYS:
             return GRACE_S
         return RELAY_GRACE_S
 
     async def _follow(self) -> bool:
-        """Commit what peers send from here on, until one sends what does not bring us forward, or nobody has more.
-        Whether to go on."""
+        """Commit blocks from peers until a response makes no progress or there are no more.
+
+        Return whether to continue.
+        """
         runs: asyncio.Queue[_Run] = asyncio.Queue(maxsize=AHEAD_MAX)
         first = self._context().height
         fetching = self._fetching = asyncio.create_task(self._fetch(first, runs))
@@ -210,7 +214,7 @@ class Synchroniser:
         return self._context().height > first
 
     async def _fetch(self, first: int, runs: asyncio.Queue[_Run]) -> None:
-        """Ask for blocks from `first` on, and those behind them, and begin to check what comes."""
+        """Request successive runs of blocks from `first`, and start verifying each."""
         checking: list[asyncio.Task[list[VerifiedDecision]]] = []
         try:
             while (answer := await self._ask(first)) is not None:
@@ -232,7 +236,7 @@ class Synchroniser:
             raise
 
     async def _commit(self, run: _Run) -> bool:
-        """Whether the answer brought us forward, or somebody else did meanwhile."""
+        """Commit a run, and return whether the chain advanced, from this run or otherwise."""
         if run.checking is not None:
             await self._hand_on(run.peer, await run.checking)
         if self._context().height <= run.first:
@@ -244,7 +248,7 @@ class Synchroniser:
     # ---- asking
 
     async def _ask(self, first: int) -> tuple[bytes, bytes] | None:
-        """Blocks from `first` on, of the first peer that answers, in bytes; None where nobody has them."""
+        """Return the first peer to respond with blocks from `first` and its response, or None if no peer has them."""
         request = codec.encode(BlocksRequest(first, BLOCKS_PER_RESPONSE_MAX))
         loop = asyncio.get_running_loop()
         asked: dict[bytes, tuple[asyncio.Future[bytes], float]] = {}
@@ -257,7 +261,7 @@ class Synchroniser:
                     self._asked[peer] = answer
                     self._echoes[peer] = ECHOES_MAX
                     if not self._peers.send(peer, Kind.BLOCKS_REQUEST, request):
-                        del self._asked[peer]  # it is owed nothing
+                        del self._asked[peer]  # No response is expected.
                         answer.cancel()
                         self._peer_tips.failed(peer, first)
                         del asked[peer]
@@ -275,7 +279,7 @@ class Synchroniser:
                 for peer, (one, deadline_s) in list(asked.items()):
                     if peer == answered:
                         return peer, one.result()
-                    # Whoever was asked later and answered first shows who is slow.
+                    # If another peer responded first, treat this one as slow.
                     if answered is not None or loop.time() >= deadline_s:
                         self._peer_tips.failed(peer, first)
                         self._give_up(peer)
@@ -285,7 +289,7 @@ class Synchroniser:
                 self._give_up(peer)
 
     def _give_up(self, peer: bytes) -> None:
-        """Do not wait for its answer any longer; should it come, it is no fault."""
+        """Stop waiting for a peer's response. A late one is not a fault."""
         if self._asked.pop(peer, None) is not None:
             owed = self._owed.pop(peer, 0) + 1
             if len(self._owed) >= OWED_MAX:
@@ -302,7 +306,7 @@ class Synchroniser:
             return []
 
     async def _open(self, peer: bytes, blocks: list[DecidedBlock]) -> list[VerifiedDecision]:
-        """Check what needs no chain, some blocks at a time in threads, up to the first fault."""
+        """Run the stateless checks on blocks in threads, up to the first fault."""
         context = self._context()
         wanted = [decided for decided in blocks if decided.block.height >= context.height]
         opened = await asyncio.gather(
@@ -320,8 +324,7 @@ class Synchroniser:
         return decisions
 
     async def _hand_on(self, peer: bytes, decisions: Sequence[VerifiedDecision]) -> None:
-        """Check that they are decided, and have those committed that follow our chain; the rest is old, or not yet
-        ours."""
+        """Verify certificates and commit the blocks that extend the local chain. Others are ignored."""
         while run := _consecutive(decisions, (context := self._context()).height):
             try:
                 if all(sealed_by(one, context.validators) for one in run):
@@ -337,7 +340,7 @@ class Synchroniser:
 
 
 async def _next(runs: asyncio.Queue[_Run], fetching: asyncio.Task[None]) -> _Run | None:
-    """The next run; None when there will be none. Raises what fetching died of."""
+    """Return the next run, or None if there are no more. Raises any error from the fetch task."""
     if runs.empty():
         getting = asyncio.create_task(runs.get())
         try:
@@ -353,7 +356,7 @@ async def _next(runs: asyncio.Queue[_Run], fetching: asyncio.Task[None]) -> _Run
 
 
 def _last_of(blocks: Sequence[DecidedBlock], first: int) -> int:
-    """The highest height that is reached from `first` without a gap; one less than `first` where it is not there."""
+    """Return the highest height reached from `first` without a gap, or `first` - 1 if that block is absent."""
     for decided in blocks:
         if decided.block.height > first:
             break
@@ -362,7 +365,7 @@ def _last_of(blocks: Sequence[DecidedBlock], first: int) -> int:
 
 
 def _shares(blocks: Sequence[DecidedBlock]) -> list[list[DecidedBlock]]:
-    """Blocks in their order, cut into pieces that are worth a thread."""
+    """Split blocks into ordered groups that are large enough to justify a thread."""
     shares: list[list[DecidedBlock]] = []
     size = CHECK_BYTES
     for decided in blocks:

@@ -1,6 +1,6 @@
-"""Which envelopes the chain anchors: a local index over the chain's events, with how far they were followed.
+"""A local index of the envelopes that the chain anchors, built from its events.
 
-Kept beside the envelopes, and written with the cursor in one batch: after a crash, following goes on where it was.
+It is stored with the envelopes and written atomically with its cursor, so indexing resumes after a crash.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ class AnchoredInState(NamedTuple):
 
 
 class AnchorIndex:
-    """See the module. One writer."""
+    """Maps envelope digests to the records that anchor them. It supports one writer."""
 
     def __init__(self, store: KeyValue) -> None:
         self._store = store
 
     def followed(self) -> Place:
-        """The last event that was looked at; `Place(-1, -1)` where none was."""
+        """Return the position of the last indexed event, or `Place(-1, -1)` if there is none."""
         raw = self._store.get(schema.ANCHORS_SEEN)
         return BEFORE_ALL if raw is None else place_in(raw)
 
     def follow(self, anchored: Sequence[tuple[bytes, bytes]], upto: Place) -> None:
-        """Note (digest of the envelope, record that anchors it), seen in events up to `upto`."""
+        """Index (envelope digest, record id) pairs, and advance the cursor to `upto`."""
         writes: list[Write] = [(schema.ANCHORED + digest, record) for digest, record in anchored]
         place = upto.height.to_bytes(8, "big") + upto.index.to_bytes(4, "big")
         self._store.write([*writes, (schema.ANCHORS_SEEN, place)], sync=False)
 
     def follow_state(self, anchored: Sequence[AnchoredInState]) -> None:
-        """Note records that a state holds whose events are not known here: the chain began with a snapshot."""
+        """Index records from the state of a base snapshot, whose events are not available."""
         writes: list[Write] = []
         for one in anchored:
             key = one.compartment + one.anchored_ms.to_bytes(8, "big") + one.record

@@ -1,13 +1,11 @@
-"""Envelopes (sealed records) by digest: durable when a call returns, checked on the way in and on the way out.
+"""Store envelopes (encrypted records) by digest on disk. Writes are durable, and digests are checked both ways.
 
-Small ones are kept as one row. Large ones, an imaging study of hundreds of megabytes, come and go as streams: their
-pieces are written under an id of their own, and become an envelope with the one synced row that names them, once the
-digest of all of them is right. So a stream that breaks leaves nothing that is ever served, and a bad copy cannot
-damage a good one.
+A small envelope is one row. A large one, such as an imaging study, is streamed in chunks under a temporary id and
+committed by one synced row once its digest matches. An interrupted stream is therefore never served, and a bad copy
+cannot damage a good one.
 
-An erased envelope leaves a tombstone, and its digest is refused for ever: an old backup or a returning holder cannot
-bring it back. What an envelope is, and how its digest is made, is the client's affair; the vault is given the
-function.
+An erased envelope leaves a permanent tombstone, so an old backup or a returning node cannot restore it. Envelopes
+are opaque here, and the caller supplies the digest function.
 """
 
 from __future__ import annotations
@@ -39,11 +37,11 @@ __all__ = ["EnvelopeStore", "Incoming", "Totals", "Vault"]
 
 _STREAM_ID_BYTES: Final = 8
 RESUMED_WITHIN_MS: Final = 24 * 3_600 * 1_000
-"""So long what was left half-way is kept for its sender."""
+"""How long a partial upload can be resumed."""
 
 
 class _Whole:
-    """A digest function that wants everything at once, as a Hasher: for small things only."""
+    """Adapts a one-shot digest function to the Hasher interface by buffering. Use it only for small data."""
 
     def __init__(self, digest_of: Callable[[bytes], bytes]) -> None:
         self._digest_of = digest_of
@@ -57,9 +55,9 @@ class _Whole:
 
 
 class Vault:
-    """Envelopes in a key-value store of their own.
+    """An `EnvelopeStore` in its own key-value store.
 
-    `digest_of` makes the digest of a whole envelope, `hasher` begins the same digest of one that comes in pieces.
+    `digest_of` hashes a whole envelope, and `hasher` creates the equivalent incremental hasher.
     """
 
     def __init__(
@@ -71,7 +69,7 @@ class Vault:
         hasher: Callable[[], Hasher] | None = None,
         clock_ms: Callable[[], int] = wall_ms,
     ) -> None:
-        """Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`."""
+        """Open the vault. Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`."""
         self._store = store
         self._digest_of = digest_of
         self.hasher: Callable[[], Hasher] = hasher or (lambda: _Whole(digest_of))
@@ -82,8 +80,8 @@ class Vault:
         schema.check_format(store, schema.VAULT_FORMAT)
         self._totals = totals_row(store)
         self._writing: set[bytes] = set()
-        """Streams that somebody goes on with."""
-        for key, sender in list(store.iterate(schema.RECEIVING)):  # what a crash interrupted
+        """The resumable streams that currently have a writer."""
+        for key, sender in list(store.iterate(schema.RECEIVING)):  # A crash interrupted these.
             if not self._may_go_on(sender):
                 self.abandon(key[1:])
 
@@ -96,7 +94,7 @@ class Vault:
         return ""
 
     def interrupt(self) -> None:
-        """Nothing here waits for anybody else."""
+        """Do nothing, because no call waits for a remote store."""
 
     def put_many(self, envelopes: Sequence[tuple[bytes, bytes]]) -> None:
         given = checked_envelopes(envelopes, self._digest_of)
@@ -106,7 +104,7 @@ class Vault:
             writes: list[Write] = []
             count = size = 0
             for digest, envelope in given.items():
-                # What is here already may be damaged: whoever puts it again repairs it.
+                # Always overwrite, which repairs a damaged copy.
                 writes.append((schema.ENVELOPE + digest, envelope))
                 before = self._row(digest)
                 if before is None:
@@ -143,7 +141,7 @@ class Vault:
         stream = self._left_of(digest)
         if stream is None:
             return 0
-        # Pieces lie without a gap, so the first that is missing is found by halves.
+        # Chunks are contiguous, so binary search finds the first missing one.
         least, most = 0, 1
         while self._has_piece(stream, most - 1):
             least, most = most, 2 * most
@@ -219,7 +217,7 @@ class Vault:
     # ---- streams
 
     def adopt(self, digest: bytes, stream: bytes, size: int) -> None:
-        """Make the pieces of a stream an envelope, in place of an earlier copy. `Receiving` has checked them."""
+        """Commit a verified stream as an envelope, replacing any earlier copy."""
         with self._lock:
             if self.erased(digest):
                 raise Refused("vault.deleted")
@@ -245,18 +243,18 @@ class Vault:
         self._writing.discard(stream)
 
     def leave(self, digest: bytes, stream: bytes) -> None:
-        """Somebody stopped writing a stream, and may go on with it, unless the envelope was erased meanwhile."""
+        """Keep an unfinished stream for resumption, unless its envelope has been erased."""
         self._writing.discard(stream)
         if self.erased(digest):
             self.abandon(stream)
 
     def _may_go_on(self, sender: bytes) -> bool:
-        """Whether what RECEIVING says of a stream lets somebody go on with it."""
+        """Return whether a stream's RECEIVING row allows resuming it."""
         digest, came_ms = sender[:-8], int.from_bytes(sender[-8:], "big")
         return bool(sender) and not self.erased(digest) and self._clock_ms() < came_ms + RESUMED_WITHIN_MS
 
     def _left_of(self, digest: bytes) -> bytes | None:
-        """The stream of an envelope that was left half-way."""
+        """Return the id of an envelope's unfinished stream, if there is one."""
         for key, sender in self._store.iterate(schema.RECEIVING):
             if sender[:-8] == digest and key[1:] not in self._writing:
                 return key[1:]
@@ -277,7 +275,7 @@ class Vault:
             yield piece
 
     def _bytes(self, key: bytes, digest: bytes) -> bytes | None:
-        """What is kept of an envelope. Damage is this envelope's affair alone: a whole copy can take its place."""
+        """Read one of an envelope's rows. Corruption raises `vault.damaged`, because a good copy can replace it."""
         try:
             return self._store.get(key)
         except StoreFailed as failed:
@@ -286,11 +284,11 @@ class Vault:
             raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]}: {failed}") from None
 
     def _gone(self, digest: bytes) -> Refused:
-        """A piece is not there: the envelope was replaced or deleted while it was read, or the disk lost it."""
+        """Return the error for a missing chunk, which was deleted, replaced during the read, or lost by the disk."""
         code = "vault.deleted" if self.erased(digest) else "vault.damaged"
         return Refused(code, f"a piece of {digest.hex()[:16]} is not there (any more)")
 
-    # ---- inside
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     def _delete(self, digests: Sequence[bytes], *, tombstones: bool) -> int:
         with self._lock:
@@ -308,7 +306,7 @@ class Vault:
             for key, sender in list(self._store.iterate(schema.RECEIVING)) if tombstones else ():
                 if (
                     sender[:-8] in rows and key[1:] not in self._writing
-                ):  # who writes it sees to it in the end
+                ):  # An active writer cleans up its own stream.
                     self.abandon(key[1:])
         return len(present)
 
@@ -317,7 +315,7 @@ class Vault:
         return None if raw is None else row_in(raw)
 
     def _write(self, writes: list[Write], envelopes: int, size: int) -> None:
-        """Write, synced, and count."""
+        """Write a synced batch and update the totals."""
         totals = Totals(self._totals.envelopes + envelopes, self._totals.bytes + size)
         self._store.write([*writes, totals_write(totals)], sync=True)
         self._totals = totals

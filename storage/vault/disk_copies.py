@@ -1,5 +1,7 @@
-"""Envelopes that a node kept on its disk before it was given an object store. They stay where they are, and are read
-and erased there, until somebody puts them again."""
+"""Access envelopes that were stored on disk before an object store was configured.
+
+They are read and erased in place until they are uploaded again.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from consilium.storage.vault.rows import Row
 
 
 class DiskCopies:
-    """See the module. `store` is the vault's, as `storage.vault.disk` writes it."""
+    """The envelopes left on disk. `store` is the vault's store, in the format of `storage.vault.disk`."""
 
     def __init__(self, store: KeyValue) -> None:
         self._store = store
@@ -33,7 +35,7 @@ class DiskCopies:
         return whole[number * PIECE_BYTES : (number + 1) * PIECE_BYTES] or None
 
     def deletion(self, digest: bytes, row: Row) -> list[Write]:
-        """What deletes the envelope's bytes here, as far as they are here."""
+        """Return the writes that delete the envelope's local copy, if it has one."""
         if row.stream:
             return row.without_pieces()
         if self._store.get(schema.ENVELOPE + digest) is None:
@@ -41,5 +43,5 @@ class DiskCopies:
         return [(schema.ENVELOPE + digest, None), (schema.DELETED + schema.ENVELOPE + digest, b"")]
 
     def scrub(self) -> bool:
-        """See that what was deleted has left the disk. False: not yet, call again."""
+        """Remove deleted data from disk. If it returns False, call it again."""
         return scrub(self._store, (schema.ENVELOPE, schema.PIECE))

@@ -1,7 +1,7 @@
-"""Which objects somebody is putting, and which somebody is deleting: of one object never both at a time.
+"""Mutual exclusion between uploading and deleting the same object.
 
-Between a request and its answer an object store may be asked anything else. So a deletion of what was left over must
-not cross a new upload of the same envelope, nor an upload an erasure.
+An object store may reorder concurrent requests, so a cleanup must not overlap a new upload of the same envelope,
+nor an upload an erasure.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ DELETION_WAIT_S: Final = 60.0
 
 
 class InUse:
-    """See the module. Of any thread."""
+    """Thread-safe tracking of the objects being uploaded and deleted."""
 
     def __init__(self) -> None:
         self._put: Counter[bytes] = Counter()
@@ -27,7 +27,10 @@ class InUse:
 
     @contextmanager
     def putting(self, digests: Iterable[bytes]) -> Iterator[None]:
-        """While these are put, by any number of callers. Waits for a deletion; raises Refused `vault.unavailable`."""
+        """Mark objects as being uploaded, by any number of callers.
+
+        Waits for deletions; raises Refused `vault.unavailable` on timeout.
+        """
         digests = set(digests)
         with self._changed:
             if not self._changed.wait_for(lambda: self._deleted.isdisjoint(digests), DELETION_WAIT_S):
@@ -41,7 +44,7 @@ class InUse:
 
     @contextmanager
     def deleting(self, digests: Iterable[bytes]) -> Iterator[set[bytes]]:
-        """While these are deleted. Yields those that nobody is putting: the others are left for later."""
+        """Mark objects as being deleted, and yield those that are not in use. The others are left for later."""
         with self._changed:
             free = {digest for digest in digests if digest not in self._put and digest not in self._deleted}
             self._deleted |= free

@@ -1,12 +1,9 @@
-"""A client of an S3-compatible object store, on an event loop and a thread of its own: calls from other threads, the
-time that each may take, and whether the store is there.
+"""An S3 client on its own event loop and thread, with timeouts and a health check.
 
-Whatever goes wrong on the way is `vault.unavailable`: unlike a disk of ours, a store over the network may be away for a
-while, and nothing about the node's own state is in doubt.
+Every failure is `vault.unavailable`, because a remote outage says nothing about the node's own state.
 
-A store may take a connection and say nothing, or send a byte a minute. So every request has a time of its own as a
-whole, and once one has met silence, the others are refused at once, until the watch is answered again. The watch holds
-nobody's thread.
+A store may accept a connection and then stall, so each request has an overall timeout. After one times out, others
+fail immediately until the background health check succeeds.
 """
 
 from __future__ import annotations
@@ -23,24 +20,24 @@ from typing import Any, Final, Literal, TypeVar, cast
 from consilium.ledger.errors import Refused
 
 SILENCE_MAX_S: Final = 20.0
-"""A request may take so long, and longer as there are more bytes to move."""
+"""The base timeout of a request, which is extended according to its size."""
 BYTES_PER_S_MIN: Final = 512 * 1024
 CONNECT_TIMEOUT_S: Final = 5.0
 READ_TIMEOUT_S: Final = 60.0
 CLOSE_TIMEOUT_S: Final = 5.0
 WATCH_S: Final = 60.0
-"""So often the store is asked whether it is there, where nobody else asks."""
+"""The interval between health checks while the store is idle."""
 WATCH_AWAY_S: Final = 5.0
-"""The same, after it failed."""
+"""The interval between health checks after a failure."""
 RETRIES_MAX: Final = 3
 CONNECTIONS_MAX: Final = 16
 HINTS: Final = {
     "AuthorizationHeaderMalformed": "the store may have another [s3] region",
     "InvalidAccessKeyId": "the store does not know [s3] access_key_id",
     "NoSuchBucket": "the store has no such bucket",
-    "RequestTimeTooSkewed": "this machine's clock and the store's are apart",
-    "SignatureDoesNotMatch": "the secret in [s3] secret_file is another one",
-    "SSLError": "the store's certificate is signed by nobody known, or for another name: see [s3] ca_file",
+    "RequestTimeTooSkewed": "this machine's clock differs from the store's",
+    "SignatureDoesNotMatch": "the secret in [s3] secret_file is wrong",
+    "SSLError": "the store's certificate has an unknown issuer or another name: see [s3] ca_file",
 }
 
 _T = TypeVar("_T")
@@ -49,8 +46,10 @@ Request = Callable[[Any], Awaitable[_T]]
 
 @dataclass(frozen=True, slots=True)
 class BucketAddress:
-    """Where the bucket is, and who we are there. An empty endpoint is Amazon's own; an empty `ca_file` stands for the
-    public authorities."""
+    """A bucket's location and credentials.
+
+    An empty endpoint means AWS, and an empty `ca_file` means the public certificate authorities.
+    """
 
     endpoint: str
     region: str
@@ -63,10 +62,10 @@ class BucketAddress:
 
 
 class ObjectClient:
-    """See the module. `ask` is for coroutines that `wait` runs. Making one asks nothing of the store."""
+    """An S3 client for other threads. Call `ask` in coroutines that `wait` runs. Construction makes no request."""
 
     def __init__(self, address: BucketAddress) -> None:
-        """Raises Refused `vault.no_client` where aiobotocore is not installed, `vault.unavailable`."""
+        """Start the client. Raises Refused `vault.no_client` if aiobotocore is not installed, or `vault.unavailable`."""
         try:
             from aiobotocore.config import AioConfig
             from aiobotocore.session import get_session
@@ -114,11 +113,11 @@ class ObjectClient:
 
     @property
     def problem(self) -> str:
-        """Why the store did not do what it was last asked; empty where it did."""
+        """The reason why the last request failed, or an empty string."""
         return self._problem
 
     def wait(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run a coroutine of `ask`s from another thread, until it ends or the client is closed."""
+        """Run a coroutine on the client's loop, and block until it finishes or the client is closed."""
         if self._ended:
             work.close()
             raise Refused("vault.unavailable", "the object store was closed")
@@ -128,8 +127,10 @@ class ObjectClient:
             raise Refused("vault.unavailable", "the object store was closed") from None
 
     async def ask(self, request: Request[_T], *, moved_bytes: int = 0, timeout_s: float | None = None) -> _T:
-        """Make a request of botocore's client. Raises Refused `vault.unavailable`, at once where the store is known to
-        be silent."""
+        """Make a request with botocore's client.
+
+        Raises Refused `vault.unavailable`, immediately if the store is known to be down.
+        """
         return cast(_T, await self.find(request, frozenset(), moved_bytes=moved_bytes, timeout_s=timeout_s))
 
     async def find(
@@ -140,7 +141,7 @@ class ObjectClient:
         moved_bytes: int = 0,
         timeout_s: float | None = None,
     ) -> _T | None:
-        """As `ask`, and None where the store answers with an error whose code is one of `none_for`."""
+        """Like `ask`, but return None if the store's error code is in `none_for`."""
         if self._silent:
             raise Refused("vault.unavailable", self._problem)
         return await self._try(
@@ -171,7 +172,7 @@ class ObjectClient:
         self._silent, self._problem, self._heard_s = False, "", self._loop.time()
 
     async def _watch(self) -> None:
-        """Ask now and then, so that it is known whether the store is there, and noticed when it comes back."""
+        """Probe the store periodically to detect outages and recovery."""
         while True:
             if self._problem or self._loop.time() >= self._heard_s + WATCH_S:
                 with suppress(Refused):
@@ -183,13 +184,13 @@ class ObjectClient:
             await asyncio.sleep(WATCH_AWAY_S)
 
     def interrupt(self) -> None:
-        """End the calls that wait, and refuse more. Does not wait itself."""
+        """Cancel pending calls and reject new ones, without blocking."""
         self._ended = True
         if not self._closed:
             self._loop.call_soon_threadsafe(self._cancel_all)
 
     def close(self) -> None:
-        """The same, and let go of connections and thread. Closing twice is allowed."""
+        """Cancel pending calls, and release the connections and the thread. This is idempotent."""
         if self._closed:
             return
         self._ended = self._closed = True
@@ -220,6 +221,6 @@ def _code(error: Exception) -> str:
 
 
 def _said(error: Exception) -> str:
-    """Without addresses and keys, which botocore's messages may name."""
+    """Describe an error without the addresses and keys that botocore's messages may contain."""
     said = _code(error) or type(error).__name__
     return f"{said} ({HINTS[said]})" if said in HINTS else said

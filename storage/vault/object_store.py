@@ -1,9 +1,8 @@
-"""A bucket of an S3-compatible object store, for calls from threads.
+"""A blocking interface to an S3-compatible bucket.
 
-Stores differ, and where it matters none is taken at its word. Objects are deleted one by one: a request for many is
-answered with success and a list of failures, and needs a checksum of which some stores demand the old kind and refuse
-the newer ones. What is to be gone for good is looked for afterwards, with its versions. An answer that got lost may
-have been a success.
+Implementations differ, so important results are verified. Objects are deleted individually, because bulk deletion
+reports failures inside a successful response and needs a checksum type that stores disagree on. Permanent deletions
+are confirmed by listing the object and its versions. A request whose response was lost may have succeeded.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from consilium.runtime.retry import Retry
 from consilium.storage.vault.object_client import BucketAddress as BucketAddress, ObjectClient, Request
 
 PART_BYTES: Final = 8 * 1024 * 1024
-"""Of a multipart upload; S3 wants 5 MiB at least, and takes 10,000 parts at most."""
+"""The part size of a multipart upload. S3 requires at least 5 MiB and allows at most 10,000 parts."""
 COMPLETE_TIMEOUT_S: Final = 300.0
 """Some stores copy all parts before they answer."""
 TOGETHER_MAX: Final = 8
-"""So many objects are put or deleted at a time, of one call."""
+"""The number of concurrent uploads or deletions per call."""
 PURGE_ROUNDS_MAX: Final = 3
 PARTIAL_CONTENT: Final = 206
 UNSUPPORTED: Final = frozenset({"NotImplemented", "MethodNotAllowed", "501", "405"})
@@ -33,20 +32,20 @@ BEYOND: Final = frozenset({"416", "InvalidRange"})
 
 
 class Bucket:
-    """See the module. Calls block, and raise Refused `vault.unavailable`."""
+    """An S3 bucket. Calls block, and raise Refused `vault.unavailable`."""
 
     def __init__(self, address: BucketAddress) -> None:
-        """Does not wait for the store. Raises Refused `vault.no_client`, `vault.unavailable`."""
+        """Create the client without contacting the store. Raises Refused `vault.no_client`, `vault.unavailable`."""
         self._address = address
         self._client = ObjectClient(address)
 
     @property
     def problem(self) -> str:
-        """Why the store did not do what it was last asked; empty where it did."""
+        """The reason why the last request failed, or an empty string."""
         return self._client.problem
 
     def put(self, objects: Mapping[str, bytes]) -> None:
-        """Keep objects by name, durably. Where that fails, some may be there."""
+        """Durably store objects by name. After a failure, some may have been stored."""
         sums = {name: _md5(body) for name, body in objects.items()}
 
         async def put(name: str) -> None:
@@ -97,13 +96,16 @@ class Bucket:
         return self._client.wait(begun)
 
     def part(self, name: str, upload: str, number: int, body: bytes) -> str:
-        """The part with this number, from 1. Returns its tag."""
+        """Upload a part, numbered from 1, and return its ETag."""
         named = {**self._named(name), "UploadId": upload, "PartNumber": number, "ContentMD5": _md5(body)}
         return self._client.wait(self._told("ETag", lambda s3: s3.upload_part(**named, Body=body), len(body)))
 
     def complete(self, name: str, upload: str, tags: Sequence[str]) -> bool:
-        """Make the parts an object, durably. False where that is not sure: the store does not know the upload, since it
-        completed it and the answer was lost, perhaps; or the answer names no object."""
+        """Complete a multipart upload.
+
+        Return False if the result is uncertain: the upload is unknown, perhaps because an earlier response was
+        lost, or the response has no ETag.
+        """
         parts = [{"PartNumber": number, "ETag": tag} for number, tag in enumerate(tags, 1)]
         named = {**self._named(name), "UploadId": upload, "MultipartUpload": {"Parts": parts}}
         done = self._client.find(
@@ -118,19 +120,23 @@ class Bucket:
     # ---- deleting
 
     def delete(self, names: Sequence[str]) -> dict[str, Refused]:
-        """Delete objects, there or not; a bucket that keeps versions keeps them. Returns why, for those that it could
-        not."""
+        """Delete objects, ignoring missing ones, and return the errors by name.
+
+        A versioned bucket keeps old versions.
+        """
         return self._together(self._delete, names)
 
     def purge(self, names: Sequence[str]) -> dict[str, Refused]:
-        """Delete objects with every version and delete marker that the bucket keeps of them, and the parts of uploads
-        that were not completed; then see that they are gone. Returns why, for those that are not."""
+        """Delete objects with all versions, delete markers and unfinished uploads, and verify that they are gone.
+
+        Return the errors by name.
+        """
         return self._together(self._purge, names)
 
     async def _purge(self, name: str) -> None:
         await self._delete(name)
         async for _ in Retry(attempts=PURGE_ROUNDS_MAX).schedule():
-            # After the plain deletion: what is listed now, one called "null" too, is what that only hid.
+            # Anything listed now, including version "null", was only hidden by the plain deletion.
             versions, uploads = await self._versions(name), await self._uploads(name)
             for version in versions:
                 await self._delete_version(name, version)
@@ -190,7 +196,7 @@ class Bucket:
         return bool(kept and kept.get("Status"))
 
     async def _uploads(self, name: str) -> list[str]:
-        """Ids of uploads of an object that were not completed, whoever began them."""
+        """Return the ids of all unfinished uploads of an object, from any client."""
         markers = {"KeyMarker": "NextKeyMarker", "UploadIdMarker": "NextUploadIdMarker"}
         found: list[dict[str, str]] = []
         async for page in self._pages("list_multipart_uploads", name, markers, none_for=UNSUPPORTED):
@@ -200,17 +206,17 @@ class Bucket:
     async def _pages(
         self, operation: str, below: str, markers: Mapping[str, str], none_for: frozenset[str] = frozenset()
     ) -> AsyncIterator[dict[str, Any]]:
-        """The pages of a list, to its end: a page may be empty, and others follow. `markers` says what of an answer is
-        which parameter of the next request."""
+        """Yield all pages of a listing, some of which may be empty.
+
+        `markers` maps request parameters to the response fields that continue the listing.
+        """
         given = {"Bucket": self._address.bucket, "Prefix": self._key(below)}
         at: dict[str, str] = {}
 
         async def request(s3: Any) -> dict[str, Any]:
             answer: dict[str, Any] = await getattr(s3, operation)(**given, **at)
             if answer.keys() <= {"ResponseMetadata"}:
-                raise Refused(
-                    "vault.unavailable", "a list without a word, not even that it is empty; a proxy?"
-                )
+                raise Refused("vault.unavailable", "the listing response has no content; is there a proxy?")
             return answer
 
         while True:
@@ -222,21 +228,23 @@ class Bucket:
                 return
             following = {parameter: page[name] for parameter, name in markers.items() if page.get(name)}
             if not following or following == at:
-                raise Refused("vault.unavailable", "the store says that its list goes on, and not where")
+                raise Refused(
+                    "vault.unavailable", "the store's listing is truncated but has no continuation marker"
+                )
             at = following
 
-    # ---- inside
+    # --- internals ----------------------------------------------------------------------------------------------------
 
     def interrupt(self) -> None:
-        """End the calls that wait, and refuse more. Does not wait itself."""
+        """Cancel pending calls and reject new ones, without blocking."""
         self._client.interrupt()
 
     def close(self) -> None:
-        """End all calls, also those that wait, and let go of the store. Closing twice is allowed."""
+        """Cancel all calls and close the client. This is idempotent."""
         self._client.close()
 
     def _together(self, work: Callable[[str], Awaitable[None]], names: Sequence[str]) -> dict[str, Refused]:
-        """Do something with every object, several at a time. Returns why, for those with which it failed."""
+        """Run `work` on the objects concurrently, and return the errors by name."""
         failed: dict[str, Refused] = {}
         free = asyncio.Semaphore(TOGETHER_MAX)
 
@@ -255,12 +263,14 @@ class Bucket:
         return failed
 
     async def _told(self, name: str, request: Request[dict[str, Any]], moved_bytes: int = 0) -> str:
-        """What every store says of what it took. A proxy's page, of maintenance perhaps, is a success without it."""
+        """Return a field that every store includes on success. A proxy's maintenance page would succeed without it."""
 
         async def ask(s3: Any) -> str:
             answer = await request(s3)
             if not answer.get(name):
-                raise Refused("vault.unavailable", f"a success without {name}: no store says so; a proxy?")
+                raise Refused(
+                    "vault.unavailable", f"the store reported a success without {name}; is there a proxy?"
+                )
             return str(answer[name])
 
         return await self._client.ask(ask, moved_bytes=moved_bytes)
@@ -273,5 +283,5 @@ class Bucket:
 
 
 def _md5(body: bytes) -> str:
-    """As some stores demand it with every upload. All know it, other than newer checksums."""
+    """Return the Content-MD5 value. Some stores require it, and unlike newer checksums, all support it."""
     return base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()

@@ -1,5 +1,4 @@
-"""The port behind which a custodian keeps envelopes: in `storage.vault.disk`, on its own disk, or in an object
-store."""
+"""The interface of a custodian's envelope storage, implemented on disk and on an object store."""
 
 from __future__ import annotations
 
@@ -9,10 +8,10 @@ from typing import Final, NamedTuple, Protocol
 from consilium.ledger.errors import Refused
 
 ENVELOPE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Of an envelope that is handled as one value; a larger one is a stream."""
+"""The size limit of an envelope that is handled in memory. Larger ones are streamed."""
 STREAM_BYTES_MAX: Final = 64 * 1024 * 1024 * 1024
 PUT_BYTES_MAX: Final = 256 * 1024 * 1024
-"""Of all envelopes of one call: they are written as one batch, in memory until then."""
+"""The total size limit of one `put_many` call, which is held in memory and written as one batch."""
 PIECE_BYTES: Final = 1024 * 1024
 LIST_DIGESTS_MAX: Final = 10_000
 
@@ -25,12 +24,11 @@ class Totals(NamedTuple):
 
 
 class Incoming(Protocol):
-    """An envelope on its way in. A context manager: what is not finished at its end is forgotten, or left to the next
-    `resume`."""
+    """An envelope upload, used as a context manager. If unfinished on exit, it is discarded or kept for `resume`."""
 
     @property
     def size(self) -> int:
-        """How many bytes are here: more than none from the beginning, where somebody goes on."""
+        """The bytes received so far, including those from a resumed attempt."""
         ...
 
     def write(self, piece: bytes) -> None:
@@ -51,16 +49,16 @@ class EnvelopeStore(Protocol):
 
     @property
     def remote(self) -> bool:
-        """Whether somebody else keeps the bytes whole, and reading all of them over and over would cost."""
+        """Whether a remote service guarantees integrity, so that repeated full scans would be wasteful."""
         ...
 
     @property
     def problem(self) -> str:
-        """Why somebody else does not give or take the bytes at the moment; empty where nothing is known of that."""
+        """The reason why the remote store is unavailable, or an empty string."""
         ...
 
     def interrupt(self) -> None:
-        """End the calls that wait for somebody else, and refuse more with `vault.unavailable`: this node ends."""
+        """At shutdown, cancel calls that wait for the remote store and reject new ones with `vault.unavailable`."""
         ...
 
     def put_many(self, envelopes: Sequence[tuple[bytes, bytes]]) -> None:
@@ -76,12 +74,14 @@ class EnvelopeStore(Protocol):
         ...
 
     def resume(self, digest: bytes) -> Incoming:
-        """As `receive`, but what ends early is kept for a day, and gone on with by the next call: the bytes from `size`
-        on are wanted then. Reads what is here. A store that cannot do so begins again."""
+        """Like `receive`, but an interrupted upload is kept for a day and continued from `size` by the next call.
+
+        It rereads the stored part. A store without resumption starts again.
+        """
         ...
 
     def received(self, digest: bytes) -> int:
-        """How many bytes `resume` would go on with."""
+        """Return the offset at which `resume` would continue."""
         ...
 
     def get(self, digest: bytes) -> bytes | None:
@@ -96,9 +96,9 @@ class EnvelopeStore(Protocol):
         ...
 
     def piece(self, digest: bytes, number: int) -> bytes | None:
-        """The piece from `number * PIECE_BYTES` on, unchecked: whoever joins the pieces checks the digest.
+        """Return the unverified chunk at offset `number * PIECE_BYTES`. The caller must check the whole digest.
 
-        None where the envelope is not here, or is not that long.
+        Return None if the envelope is absent or shorter.
         """
         ...
 
@@ -111,11 +111,11 @@ class EnvelopeStore(Protocol):
         ...
 
     def erase(self, digests: Sequence[bytes]) -> int:
-        """Delete envelopes for good, here or not, durable on return. Returns how many were here."""
+        """Durably erase envelopes with tombstones, whether or not they are stored. Return how many were stored."""
         ...
 
     def forget(self, digests: Sequence[bytes]) -> int:
-        """Delete envelopes that nobody needs, without a tombstone. Returns how many were here."""
+        """Delete unneeded envelopes without tombstones, and return how many were stored."""
         ...
 
     def erased(self, digest: bytes) -> bool:
@@ -123,7 +123,7 @@ class EnvelopeStore(Protocol):
         ...
 
     def scrub(self) -> bool:
-        """See that the bytes of deleted envelopes are on no disk any more. Takes long. False: not yet, call again."""
+        """Remove the bytes of deleted envelopes from storage. This is slow. If it returns False, call it again."""
         ...
 
     def digests(self, after: bytes = b"", limit: int = LIST_DIGESTS_MAX) -> list[tuple[bytes, int]]:
@@ -131,7 +131,7 @@ class EnvelopeStore(Protocol):
         ...
 
     def came_ms(self, digest: bytes) -> int | None:
-        """When the envelope came (milliseconds since 1970), where it is here."""
+        """Return when the envelope was stored, in Unix milliseconds, or None if it is absent."""
         ...
 
     def totals(self) -> Totals:
@@ -142,7 +142,7 @@ class EnvelopeStore(Protocol):
 def checked_envelopes(
     envelopes: Sequence[tuple[bytes, bytes]], digest_of: Callable[[bytes], bytes]
 ) -> dict[bytes, bytes]:
-    """What one `put_many` may keep, by digest. Raises Refused `vault.oversized`, `vault.damaged`."""
+    """Validate the input of `put_many` and return it by digest. Raises Refused `vault.oversized`, `vault.damaged`."""
     given = dict(envelopes)
     if sum(map(len, given.values())) > PUT_BYTES_MAX:
         raise Refused("vault.oversized", f"one call keeps at most {PUT_BYTES_MAX} bytes")

@@ -1,6 +1,6 @@
-"""Which sealed letters a vault has, by the digests that things in state name, and how many each institution left.
+"""Index a vault's private data by the digests in state, and track each institution's usage.
 
-The letters themselves lie in the vault, as envelopes do; this stands beside them, so a backup has both.
+The data is stored in the vault like envelopes. The index is in the same store, so a backup includes both.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from consilium.storage import schema
 from consilium.storage.kv import KeyValue, Write
 
 LETTERS_MAX: Final = 1_000_000
-"""That one institution may have left at a node, at a time."""
+"""The limit of private data items per institution at one node."""
 LETTERS_BYTES_MAX: Final = 16 * 1024 * 1024 * 1024
-"""Of these together."""
+"""The limit of private data bytes per institution at one node."""
 
 _TRY_BYTES: Final = 16
 _KEPT: Final = struct.Struct(">32s16sI")
@@ -25,8 +25,10 @@ _COUNTED: Final = struct.Struct(">QQ")
 
 
 class KeptLetter(NamedTuple):
-    """Under which digest the vault has a letter, which institution left it, and how long it is there. `thing` is the
-    state key of the only thing for which it is given; empty for any that names it."""
+    """An index entry: the vault digest, the depositing institution and the size.
+
+    `thing` is the only state key for which the data is served, or empty for any that references it.
+    """
 
     envelope: bytes
     institution: bytes
@@ -35,14 +37,14 @@ class KeptLetter(NamedTuple):
 
 
 class LetterTotals(NamedTuple):
-    """How many letters, and how many bytes they have together."""
+    """The number of private data items and their total bytes."""
 
     letters: int
     bytes: int
 
 
 class LetterIndex:
-    """See the module. One object for a store: it knows the totals."""
+    """The private data index. Use one instance per store, because it caches the totals."""
 
     def __init__(self, store: KeyValue) -> None:
         self._store = store
@@ -53,12 +55,12 @@ class LetterIndex:
 
     @property
     def totals(self) -> LetterTotals:
-        """Of all letters here; from memory."""
+        """The totals of all private data, without disk access."""
         left = list(self._left.values())
         return LetterTotals(sum(one.letters for one in left), sum(one.bytes for one in left))
 
     def find(self, digest: bytes) -> KeptLetter | None:
-        """What is known of a letter."""
+        """Return the index entry for a digest, or None."""
         raw = self._store.get(schema.LETTER + digest)
         if raw is None:
             return None
@@ -66,23 +68,27 @@ class LetterIndex:
         return KeptLetter(envelope, institution, size, raw[_KEPT.size :])
 
     def has_envelope(self, envelope: bytes) -> bool:
-        """Whether what the vault has under this digest is a letter."""
+        """Return whether the vault entry with this digest is private data."""
         return self._store.get(schema.LETTER_AS + envelope) is not None
 
     def digests(self) -> set[bytes]:
-        """Of all letters."""
+        """Return the digests of all indexed private data."""
         return {key[1:] for key, _ in self._store.iterate(schema.LETTER)}
 
     def add(self, digest: bytes, letter: KeptLetter) -> None:
-        """Note one, before the vault is given it: none is there that nobody knows of. Durable with the vault's next
-        write. Raises Refused `letters.full`."""
+        """Index an item before it is stored in the vault, so that none is orphaned.
+
+        It is durable with the vault's next write. Raises Refused `letters.full`.
+        """
         with self._lock:
             if self.find(digest) is not None:
                 return
             before = self._left.get(letter.institution, LetterTotals(0, 0))
             after = LetterTotals(before.letters + 1, before.bytes + letter.size)
             if after.letters > LETTERS_MAX or after.bytes > LETTERS_BYTES_MAX:
-                raise Refused("letters.full", f"{before.letters} letters with {before.bytes} bytes")
+                raise Refused(
+                    "letters.full", f"{before.letters} private data items with {before.bytes} bytes"
+                )
             writes: list[Write] = [
                 (schema.LETTER + digest, _KEPT.pack(*letter[:3]) + letter.thing),
                 (schema.LETTER_AS + letter.envelope, b""),
@@ -90,8 +96,10 @@ class LetterIndex:
             self._write(writes, {letter.institution: after})
 
     def wrong_answers(self, digest: bytes, wrong: bytes | None = None) -> int:
-        """How many wrong answers were given for a letter. With `wrong`, what one hashes to, it is counted first, and
-        durable on return; the same one counts once, so whoever sends a request again uses up nobody's tries."""
+        """Return the number of wrong passcode attempts, after durably recording the hash `wrong` if it is given.
+
+        Each hash counts once, so replaying a request uses up no tries.
+        """
         with self._lock:
             raw = self._store.get(schema.LETTER_TRIES + digest) or b""
             known = {raw[at : at + _TRY_BYTES] for at in range(0, len(raw), _TRY_BYTES)}
@@ -101,7 +109,7 @@ class LetterIndex:
             return len(known)
 
     def remove(self, digests: Sequence[bytes]) -> None:
-        """Forget some, once the vault has."""
+        """Remove index entries after the vault has deleted their data."""
         with self._lock:
             writes: list[Write] = []
             left: dict[bytes, LetterTotals] = {}

@@ -1,4 +1,4 @@
-"""What a vault's store says of its envelopes: a row for each, and one for all of them together."""
+"""The vault's metadata rows: one per envelope, and one for the totals."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _SIZE: Final = struct.Struct(">QQ")
 
 
 class Row(NamedTuple):
-    """What ENVELOPE_SIZE says. `stream` is empty for an envelope in one row."""
+    """An envelope's ENVELOPE_SIZE row. `stream` is empty if the envelope is stored in a single row."""
 
     size: int
     came_ms: int
@@ -25,12 +25,12 @@ class Row(NamedTuple):
         return _SIZE.pack(self.size, self.came_ms) + self.stream
 
     def piece_keys(self) -> Iterator[bytes]:
-        """Where the pieces of a stream are; nowhere for an envelope in one row."""
+        """Return the keys of a streamed envelope's chunks, or none for a single-row envelope."""
         numbers = range(-(-self.size // PIECE_BYTES)) if self.stream else ()
         return (schema.piece_key(self.stream, number) for number in numbers)
 
     def without_pieces(self) -> list[Write]:
-        """What deletes them."""
+        """Return the writes that delete the envelope's chunks."""
         writes: list[Write] = [(key, None) for key in self.piece_keys()]
         return [*writes, (schema.DELETED + schema.PIECE + self.stream, b"")] if self.stream else []
 
@@ -42,11 +42,11 @@ def row_in(raw: bytes) -> Row:
 
 
 def totals_row(store: KeyValueReader) -> Totals:
-    """Number and bytes of the envelopes that a store's rows tell of."""
+    """Read the vault's envelope count and total bytes."""
     raw = store.get(schema.VAULT_TOTALS)
     return Totals(*_TOTALS.unpack(raw)) if raw is not None else Totals(0, 0)
 
 
 def totals_write(totals: Totals) -> Write:
-    """The row of them."""
+    """Return the write that stores the totals."""
     return schema.VAULT_TOTALS, _TOTALS.pack(*totals)

@@ -1,18 +1,15 @@
-"""Envelopes in an S3-compatible object store, for institutions whose envelopes outgrow one disk.
+"""Store envelopes in an S3-compatible object store, for institutions that outgrow one disk.
 
-Only the bytes are there. What is kept, how long it is, when it came and what was erased stays in the node's own small
-store: so listing, counting and tombstones cost no call, are in the node's backup, and a bucket that somebody else
-changed is found out: an object that is not indexed here is not served, and every byte's digest is checked on its way
-out. An object appears in the bucket only once its digest was right (multipart uploads are completed at the end).
+The bucket holds only the bytes. Metadata and tombstones stay in the node's local index, so they need no requests
+and are in its backup. Unindexed objects are never served and digests are verified on read, which detects tampering.
+An object appears in the bucket only after its digest is verified.
 
-Erasing and forgetting are done in the index, and need no answer of the store. `scrub` then deletes the objects, and is
-repeated until the store has confirmed each. Of what is erased, the versions that a bucket keeps are deleted too, and so
-is what comes back into it, as far as it lets this node list and delete them; where it does not, nothing is attested.
-Better that it keeps none.
+Deletion updates the index without waiting for the store. `scrub` then deletes the objects until the store confirms.
+For erased envelopes, it also deletes old versions and restored copies. If the bucket does not allow that, nothing
+is attested, so prefer a bucket without versioning.
 
-Rows of RECEIVING name the objects that are in the bucket without being indexed, or may be: a digest; and the uploads in
-parts that this node began: a digest, and the store's id of the upload. Nobody else's uploads are touched, but those of
-what is erased.
+RECEIVING rows track objects that may be in the bucket but are not indexed (a digest), and this node's multipart
+uploads (a digest and an upload id). Other clients' uploads are aborted only for erased envelopes.
 """
 
 from __future__ import annotations
@@ -43,7 +40,7 @@ from consilium.storage.vault.rows import Row, row_in, totals_row, totals_write
 
 FOLDER: Final = "envelopes/"
 RETURNED_EVERY_MS: Final = 3_600_000
-"""So often the bucket is listed as a whole, a call for each thousand objects."""
+"""The interval between full bucket listings, which cost one request per thousand objects."""
 DELETED_AT_ONCE: Final = 256
 
 
@@ -58,19 +55,22 @@ class S3Vault:
         *,
         clock_ms: Callable[[], int] = wall_ms,
     ) -> None:
-        """Does not ask the bucket. Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`."""
+        """Open the vault without contacting the bucket.
+
+        Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`.
+        """
         self._index = index
         self._bucket = bucket
         self.hasher = hasher
         self._clock_ms = clock_ms
         self._lock = threading.Lock()
-        """Of the index: never held while the bucket is asked."""
+        """Protects the index. It is never held during a bucket request."""
         self._in_use = InUse()
         self._on_disk = DiskCopies(index)
         schema.check_format(index, schema.VAULT_FORMAT)
         self._totals = totals_row(index)
         self._looked_ms: int | None = None
-        """When the whole bucket was last looked through for what had been erased."""
+        """The time of the last full scan for erased objects."""
 
     @property
     def remote(self) -> bool:
@@ -139,9 +139,11 @@ class S3Vault:
         return self._delete(digests, tombstones=False)
 
     def scrub(self) -> bool:
-        """Delete for good what is erased and may still be in the bucket, with its versions and unfinished uploads; what
-        was forgotten, or left by a failure; and at the start and now and then what came back, since a bucket has
-        backups too. False while something of it is being put. Raises Refused `vault.unavailable`."""
+        """Delete erased objects with their versions and unfinished uploads, and objects that were dropped or orphaned.
+
+        At startup and periodically, it also deletes erased objects that were restored to the bucket. Return False
+        while any is being uploaded. Raises Refused `vault.unavailable`.
+        """
         done = self._on_disk.scrub()
         done = self._settle([key[1:] for key, _ in self._index.iterate(schema.RECEIVING)]) and done
         now_ms = self._clock_ms()
@@ -156,8 +158,10 @@ class S3Vault:
         return done
 
     def _settle(self, left: Sequence[bytes]) -> bool:
-        """See to what rows of RECEIVING tell of. False where somebody is putting some of it. All is tried before
-        `vault.unavailable` is raised."""
+        """Clean up the objects and uploads in RECEIVING rows.
+
+        Return False if any is being uploaded. All are attempted before `vault.unavailable` is raised.
+        """
         done, failed = True, list[Refused]()
         for start in range(0, len(left), DELETED_AT_ONCE):
             rows = left[start : start + DELETED_AT_ONCE]
@@ -172,12 +176,12 @@ class S3Vault:
         return done
 
     def _delete_objects(self, digests: Sequence[bytes]) -> list[Refused]:
-        """Delete what is not indexed; for good, where it is erased. Returns why, for what is still there."""
+        """Delete unindexed objects, permanently if they are erased, and return the errors."""
         before = {digest: (self.has(digest), self.erased(digest)) for digest in digests}
         erased = [name_of(digest) for digest, known in before.items() if known == (False, True)]
         loose = [name_of(digest) for digest, known in before.items() if known == (False, False)]
         failed = {**self._bucket.purge(erased), **self._bucket.delete(loose)}
-        with self._lock:  # what was erased or forgotten meanwhile is still to be seen to
+        with self._lock:  # Keep the rows of objects that were erased or dropped in the meantime.
             settled = [
                 digest
                 for digest, known in before.items()
@@ -212,17 +216,23 @@ class S3Vault:
         self._index.close()
 
     def announce(self, rows: Collection[bytes]) -> None:
-        """So that what a crash or a failure leaves in the bucket is found again. Raises Refused `vault.deleted`."""
+        """Record pending uploads, so that leftovers from a crash or failure are found.
+
+        Raises Refused `vault.deleted`.
+        """
         with self._lock:
             if any(self.erased(row[:DIGEST_BYTES]) for row in rows):
                 raise Refused("vault.deleted")
             self._index.write([(schema.RECEIVING + row, b"") for row in rows], sync=True)
 
     def adopt(self, sizes: dict[bytes, int], upload: str | None = None) -> None:
-        """Index what is in the bucket whole and checked; with an upload's id, that one came by it. Raises Refused
-        `vault.deleted`: `scrub` deletes it again."""
+        """Index verified, completely uploaded objects.
+
+        `upload` is their multipart upload id, if any. Raises Refused `vault.deleted`, after which `scrub` deletes
+        them.
+        """
         with self._lock:
-            if any(self.erased(digest) for digest in sizes):  # while they came
+            if any(self.erased(digest) for digest in sizes):  # It was erased during the upload.
                 raise Refused("vault.deleted")
             before = {digest: self._row(digest) for digest in sizes}
             fresh = {digest: size for digest, size in sizes.items() if before[digest] is None}
@@ -240,7 +250,7 @@ class S3Vault:
             self._write(writes, len(fresh), sum(fresh.values()))
 
     def abort(self, digest: bytes, upload: str) -> None:
-        """Forget the parts of an upload. Raises Refused `vault.unavailable`; `scrub` does it then."""
+        """Abort a multipart upload. Raises Refused `vault.unavailable`, after which `scrub` retries."""
         self._bucket.abort(name_of(digest), upload)
         self._index.write([(schema.RECEIVING + digest + upload.encode(), None)], sync=False)
 
@@ -258,7 +268,7 @@ class S3Vault:
         return len(present)
 
     def _pieces(self, digest: bytes, size: int, pieces: Iterator[bytes] | None) -> Iterator[bytes]:
-        """Those given, or the bucket's. The last one comes once the digest of all is right."""
+        """Yield the given chunks, or those from the bucket. The last is yielded only if the digest matches."""
         hasher = self.hasher()
         seen = 0
         for piece in pieces or self._bucket.read(name_of(digest), PIECE_BYTES) or ():
@@ -272,8 +282,10 @@ class S3Vault:
             raise Refused(code, f"the object {digest.hex()[:16]} is not there (any more), or not whole")
 
     def require_whole(self, digest: bytes, size: int) -> None:
-        """The bucket does not know an upload any more: either it is complete, or its parts are lost. Reads all of it.
-        Raises Refused `vault.unavailable`."""
+        """Read back an object whose upload the bucket no longer knows, to check that it completed.
+
+        Raises Refused `vault.unavailable` if its parts were lost.
+        """
         try:
             for _ in self._pieces(digest, size, None):
                 pass
@@ -298,7 +310,7 @@ class S3Vault:
 
 
 class _Uploading:
-    """An envelope on its way into the bucket, in parts if it is large. It is there only where the digest is right."""
+    """An upload to the bucket, multipart if it is large. The object appears only if its digest matches."""
 
     def __init__(self, vault: S3Vault, bucket: Bucket, in_use: InUse, digest: bytes) -> None:
         self._vault = vault
@@ -361,17 +373,17 @@ class _Uploading:
     def __exit__(self, *_: object) -> None:
         with self._putting:
             if self._upload is not None:
-                with suppress(Refused):  # then `scrub` does it
+                with suppress(Refused):  # `scrub` retries the abort.
                     self._vault.abort(self._digest, self._upload)
 
 
 def name_of(digest: bytes) -> str:
-    """The object of an envelope."""
+    """Return the object name of an envelope."""
     return FOLDER + digest.hex()
 
 
 def digest_in(name: str) -> bytes | None:
-    """The digest of the envelope whose object has this name; None for what is no envelope of ours."""
+    """Return the envelope digest in an object name, or None if it is not one of this vault's names."""
     try:
         digest = bytes.fromhex(name.removeprefix(FOLDER))
     except ValueError:

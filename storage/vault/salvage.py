@@ -1,11 +1,10 @@
-"""The vault's store after a power loss, or any other damage: opened with whatever is left of it.
+"""Repair the vault's store after a power loss or other damage.
 
-No other store is ever repaired, because a repaired one may have lost rows in silence. Here that does no harm. Every
-envelope proves itself by its digest; what is missing comes from the other institutions that keep it; and what was
-erased is known to the chain. So what is left is taken up, made consistent, and compared with the chain from its
-beginning, as the vault of a node that was restored from a backup is.
+No other store is repaired, because repair can silently lose rows. That is safe here: each envelope is verified by
+its digest, other institutions supply missing ones, and the chain records erasures. The surviving data is made
+consistent and reconciled with the whole chain, as after a restore.
 
-LevelDB's repair may bring back old versions of rows, until all tables are written anew.
+LevelDB's repair may bring back old versions of rows until all tables are rewritten.
 """
 
 from __future__ import annotations
@@ -26,13 +25,16 @@ from consilium.storage.vault.port import Totals
 from consilium.storage.vault.rows import row_in, totals_write
 
 SALVAGED_FILE: Final = "salvaged"
-"""In the store's folder, from before anything is changed until the rows are consistent again."""
+"""A marker file that exists from the start of a salvage until the rows are consistent."""
 LOST_FOLDER: Final = "lost"
-"""Where LevelDB's repair leaves what it could not read. It may hold what was erased, so it goes."""
+"""The folder in which LevelDB's repair leaves unreadable data. It is deleted, because it may hold erased data."""
 
 
 def open_vault(folder: Path, *, write_buffer_bytes: int) -> LevelKV:
-    """The vault's store. Raises Refused as `LevelKV`, but `store.corrupt` only where nothing can be read at all."""
+    """Open the vault's store, repairing it if necessary.
+
+    Raises Refused like `LevelKV`, but `store.corrupt` only if nothing is readable.
+    """
     salvaged, damaged = folder / SALVAGED_FILE, folder / DAMAGED_FILE
     store = None if damaged.exists() else _sound(folder, write_buffer_bytes)
     if store is not None and not salvaged.exists():
@@ -55,7 +57,7 @@ def open_vault(folder: Path, *, write_buffer_bytes: int) -> LevelKV:
 
 
 def _sound(folder: Path, write_buffer_bytes: int) -> LevelKV | None:
-    """The store, where it opens and gives what is read of it at every start."""
+    """Return the store if it opens and its startup rows are readable, and otherwise None."""
     store = None
     try:
         store = LevelKV(folder, write_buffer_bytes=write_buffer_bytes)
@@ -85,8 +87,9 @@ def _repair(folder: Path) -> None:
 
 
 def make_consistent(store: KeyValue) -> None:
-    """Let the rows that are left fit each other: nothing erased is there, sizes are counted anew, no piece is without
-    its envelope, and the chain is followed from its beginning."""
+    """Make the surviving rows consistent: delete erased envelopes, recount totals, mark orphaned chunks, and reset the
+    chain cursor.
+    """
     if store.get(schema.FORMAT) is None:
         store.write([(schema.FORMAT, schema.format_bytes(schema.VAULT_FORMAT))], sync=True)
     for key, _ in store.iterate(schema.TOMBSTONE):
@@ -104,12 +107,12 @@ def make_consistent(store: KeyValue) -> None:
         if stream not in streams:
             store.write(
                 [(schema.RECEIVING + stream, b"")], sync=False
-            )  # the vault forgets these when it opens
+            )  # The vault deletes these when it opens.
     store.write([totals_write(Totals(count, size)), (schema.ANCHORS_SEEN, None)], sync=True)
 
 
 def _streams(store: KeyValue) -> Iterator[bytes]:
-    """The ids that there are pieces of: one row of each is read."""
+    """Yield the ids of the streams that have chunks, reading one row of each."""
     start = schema.PIECE
     while found := list(store.iterate(schema.PIECE, start=start, limit=1)):
         stream = found[0][0][1:9]

@@ -1,6 +1,4 @@
-"""Large envelopes on their way into a vault: pieces under an id of their own, which the vault adopts once the digest of
-all of them is right.
-"""
+"""Stream large envelopes into a vault as chunks under a temporary id, and commit them once the digest matches."""
 
 from __future__ import annotations
 
@@ -16,22 +14,22 @@ from consilium.storage.vault.port import PIECE_BYTES, STREAM_BYTES_MAX
 
 
 class StreamVault(Protocol):
-    """What becomes of a stream."""
+    """The vault operations that finish a stream."""
 
     def hasher(self) -> Hasher: ...
 
     def adopt(self, digest: bytes, stream: bytes, size: int) -> None:
-        """It is an envelope."""
+        """Commit the stream as an envelope."""
 
     def abandon(self, stream: bytes) -> None:
-        """It is none."""
+        """Discard the stream."""
 
     def leave(self, digest: bytes, stream: bytes) -> None:
-        """Somebody may go on with it."""
+        """Keep the stream for resumption."""
 
 
 class Receiving:
-    """Writes pieces as they come, unsynced; the row that names them is synced, and everything before it with it."""
+    """An upload that writes chunks without syncing. The final synced row makes them all durable."""
 
     def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream: bytes) -> None:
         self._vault = vault
@@ -84,8 +82,10 @@ class Receiving:
 
 
 class Resumed(Receiving):
-    """Goes on with the pieces that an earlier attempt left, and leaves its own to the next. What was found to be wrong
-    is forgotten as a whole."""
+    """A resumable upload that continues from earlier chunks and keeps its own if interrupted.
+
+    Invalid data discards the whole stream.
+    """
 
     def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream: bytes) -> None:
         super().__init__(vault, store, digest, stream)
@@ -112,7 +112,7 @@ class Resumed(Receiving):
         try:
             yield
         except Refused as refusal:
-            if refusal.code != "vault.unavailable":  # the disk's fault, and not the bytes'
+            if refusal.code != "vault.unavailable":  # An unavailable disk does not mean that the data is bad.
                 self._open = False
                 self._vault.abandon(self._stream)
             raise

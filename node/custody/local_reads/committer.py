@@ -108,7 +108,7 @@ class ReadingsCommitter:
             return known, []
 
     def _is_time(self, batch: list[LoggedReading]) -> bool:
-        """Return whether a batch is due: it is full, its oldest entry has waited long enough, or the clock went back."""
+        """Return whether a batch is due: it is full, its oldest entry is old enough, or the clock went back."""
         waited_ms = self._clock_ms() - batch[0].entry.read_ms
         return len(batch) == readings.LINES_PER_BATCH_MAX or not -GATHER_MS < waited_ms < GATHER_MS
 

@@ -1,1 +1,1 @@
-"""Finding patients: this institution's share of the tag key, its directory, and who asked for what."""
+"""Patient discovery: this institution's share of the lookup tag key, its patient index, and its lookup log."""

@@ -1,7 +1,7 @@
-"""What a running node answers about finding patients: the part of `node.rpc.api` that is theirs.
+"""The patient discovery part of the node's API (`node.rpc.api`).
 
-Who asks without being of the node's institution signs each question (`client.rpc.patients`). Every method raises
-Refused `patients.*`; those that take a question, `identity.*` too.
+Callers outside the node's institution sign each request (`client.rpc.patients`). Every method can raise Refused
+`patients.*`, and those that take a signed request also `identity.*`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from consilium.node.services.patient_index.directory import Line
 
 
 class Question(NamedTuple):
-    """Who asks, with which key, when by their clock, and what they signed."""
+    """The authentication of a lookup request: the requester, their key, their time and their signature."""
 
     asker: bytes
     key: bytes
@@ -24,45 +24,50 @@ class Question(NamedTuple):
 
 
 class FindingDesk(Protocol):
-    """See the module."""
+    """The patient discovery service."""
 
     async def key(self) -> list[bytes]:
-        """The deals that make the tag key; none where there is no key."""
+        """Return the deals (key generation contributions) that define the tag key, or none if there is no key."""
         ...
 
     async def install_key(self, deals: Sequence[bytes], replace: bool) -> None:
-        """Take a tag key, with this institution's share, if it has one. One with another secret is only taken to
-        `replace` the present one: then the directory is emptied. For the node's own institution only."""
+        """Install a tag key and this institution's share, if any.
+
+        A key with a different secret needs `replace` and empties the index. Only the node's institution may call
+        this.
+        """
         ...
 
     async def part(self, question: Question, key: bytes, point: bytes) -> Partial:
-        """This institution's part of a tag, with the key of that digest."""
+        """Return this institution's partial evaluation of a lookup tag, using the key with that digest."""
         ...
 
     async def look(self, question: Question, locator: bytes) -> bytes | None:
-        """Whom a locator finds, sealed for who knows the tag."""
+        """Return the id of the patient registered under a locator, encrypted so that only a holder of the tag can read
+        it.
+        """
         ...
 
     async def register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
-        """Find a patient by a number from now on. For the node's own institution only."""
+        """Register a patient's identifier in the index. Only the node's institution may call this."""
         ...
 
     async def forget(self, patient: bytes) -> int:
-        """Find a patient by no number any more. For the node's own institution only."""
+        """Remove all of a patient's identifiers from the index. Only the node's institution may call this."""
         ...
 
     async def seen(self, question: Question) -> tuple[int, list[Line]]:
-        """By how many numbers the asker is found here, and who looked for them."""
+        """Return how many identifiers the requesting patient has in the index, and who looked them up."""
         ...
 
     async def withdraw(self, question: Question) -> int:
-        """The asker wants to be found here by no number any more."""
+        """Remove all of the requesting patient's identifiers from the index."""
         ...
 
     async def leave_card(self, place: bytes, card: str) -> None:
-        """Keep a patient's card for who brings its one-time key."""
+        """Store a patient's card for the holder of its one-time key."""
         ...
 
     async def take_card(self, question: Question, place: bytes) -> str | None:
-        """Give a card out, once."""
+        """Return a stored patient card, once only."""
         ...

@@ -1,11 +1,11 @@
-"""Who can be found here, and who looked: one SQLite file of the institution's, which never leaves it.
+"""The institution's private SQLite patient index and lookup log.
 
-A person stands under a *locator*, a hash of the tag of an official number and of this institution: two directories
-have nothing in common, and whoever takes one cannot look for a number without k members of the tag key. What is handed
-out on a hit was sealed by whoever registered the person, and opens for whoever knows the tag.
+A patient is stored under a *locator*, a hash of this institution and the tag of a national identifier. Two indexes
+therefore cannot be correlated, and a stolen one cannot be searched without k members of the tag key. A match
+returns a value that was encrypted at registration for holders of the tag.
 
-Every question is a line, written before it is answered. Lines that found nobody are kept for a year, the others for as
-long as an accounting of disclosures goes back (45 CFR 164.528: six years).
+Every lookup is logged before it is answered. Misses are kept for a year, and matches for the period of an
+accounting of disclosures (45 CFR 164.528: six years).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LOCK_TIMEOUT_S: Final = 10.0
 QUESTIONS_KEPT_MS: Final = 366 * DAY_MS
 HITS_KEPT_MS: Final = 6 * 366 * DAY_MS
 LINES_MAX: Final = 10_000
-"""That a patient is shown at a time, the newest."""
+"""The maximum number of lookups shown to a patient, newest first."""
 NUMBERS_PER_PATIENT_MAX: Final = 16
 
 _TABLES: Final = """
@@ -44,7 +44,7 @@ CREATE INDEX IF NOT EXISTS question_patient ON question (patient, at_ms);
 
 
 class Line(NamedTuple):
-    """That somebody looked for a patient, and found them here."""
+    """A log entry for a lookup that matched a patient."""
 
     at_ms: int
     institution: bytes
@@ -52,15 +52,15 @@ class Line(NamedTuple):
 
 
 class Directory:
-    """See the module. Methods block for the disk, and raise Refused `patients.directory_unusable`."""
+    """The patient index. Methods block on disk I/O, and raise Refused `patients.directory_unusable`."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: str, now_ms: int) -> None:
-        """From now on the patient is found by this number. Durable on return.
+        """Durably register a patient under a locator.
 
-        Raises Refused `patients.number_taken` where it finds somebody else, `patients.too_many_numbers`.
+        Raises Refused `patients.number_taken` if it belongs to another patient, or `patients.too_many_numbers`.
         """
         with self._open() as table:
             found = table.execute("SELECT patient FROM person WHERE locator = ?", (locator,)).fetchone()
@@ -75,23 +75,23 @@ class Directory:
     def note(
         self, digest: bytes, kind: str, institution: bytes, asker: bytes, now_ms: int, limit: int
     ) -> None:
-        """Write a question down, once however often it is sent. Durable on return.
+        """Durably log a lookup request. Repeats of the same request are logged once.
 
-        Raises Refused `patients.too_often` where the institution asked `limit` questions of the kind within a day.
+        Raises Refused `patients.too_often` if the institution made `limit` requests of this kind within a day.
         """
         with self._open() as table:
             if table.execute("SELECT 1 FROM question WHERE digest = ?", (digest,)).fetchone():
                 return
-            # Lines of a time to come were written by a clock that was wrong: they would count for longer than a day.
+            # Ignore future-dated entries from a wrong clock, which would otherwise count for more than a day.
             recent = "SELECT count(*) FROM question WHERE institution = ? AND kind = ? AND at_ms > ? AND at_ms <= ?"
             count = table.execute(recent, (institution, kind, now_ms - DAY_MS, now_ms)).fetchone()[0]
             if count >= limit:
-                raise Refused("patients.too_often", f"{count} questions within a day; the limit is {limit}")
+                raise Refused("patients.too_often", f"{count} lookups within a day; the limit is {limit}")
             row = (digest, now_ms, kind, institution, asker)
             table.execute("INSERT INTO question VALUES (?, ?, ?, ?, ?, NULL)", row)
 
     def look(self, digest: bytes, locator: bytes) -> tuple[bytes, bytes] | None:
-        """Whom a locator finds, and what is handed out; the question's line then says so. Durable on return."""
+        """Return the patient and encrypted id for a locator, and durably record the match in the request's log entry."""
         with self._open() as table:
             find = "SELECT patient, sealed FROM person WHERE locator = ?"
             found = table.execute(find, (locator,)).fetchone()
@@ -100,7 +100,7 @@ class Directory:
         return None if found is None else (found[0], found[1])
 
     def lines(self, patient: bytes) -> list[Line]:
-        """Who looked for the patient and found them, the newest first."""
+        """Return the lookups that matched the patient, newest first."""
         with self._open() as table:
             rows = table.execute(
                 "SELECT at_ms, institution, asker FROM question WHERE patient = ? ORDER BY at_ms DESC LIMIT ?",
@@ -109,27 +109,27 @@ class Directory:
             return [Line(*row) for row in rows]
 
     def numbers(self, patient: bytes) -> int:
-        """By how many numbers the patient is found here."""
+        """Return how many identifiers the patient has in the index."""
         with self._open() as table:
             count = table.execute("SELECT count(*) FROM person WHERE patient = ?", (patient,))
             return int(count.fetchone()[0])
 
     def forget(self, patient: bytes) -> int:
-        """The patient is found here no more. Returns by how many numbers they were. What is deleted is overwritten."""
+        """Remove a patient's identifiers, overwriting them on disk, and return how many there were."""
         with self._open() as table:
             return table.execute("DELETE FROM person WHERE patient = ?", (patient,)).rowcount
 
     def clear(self) -> None:
-        """Nobody is found here any more: the numbers have other tags."""
+        """Empty the index after the tag key has changed."""
         with self._open() as table:
             table.execute("DELETE FROM person")
 
     def sweep(self, is_erased: Callable[[bytes], bool], now_ms: int) -> int:
-        """Forget erased patients, in the lines too, and lines that are too old. Returns how many patients."""
+        """Remove erased patients from the index and log, and delete expired entries. Return the number of patients."""
         with self._open() as table:
             known = "SELECT patient FROM person UNION SELECT patient FROM question WHERE patient IS NOT NULL"
             patients = table.execute(known).fetchall()
-        # Nobody waits for the file meanwhile: there may be a million of them.
+        # Do not hold the database lock here, because there may be a million patients.
         erased = [patient for (patient,) in patients if is_erased(patient)]
         with self._open() as table:
             for patient in erased:

@@ -1,6 +1,7 @@
-"""The deals that make the tag key, as a node keeps them: a file that holds no secret.
+"""Store the deals (key generation contributions) that define the tag key.
 
-Each deal has a parcel for the institution, sealed to its wallet. So a lost file is replaced by any other member's.
+The file holds no plaintext secret, because each share is encrypted for its institution's wallet. Any other member's
+copy can therefore replace a lost file.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ KEY_FILE_BYTES_MAX: Final = CUSTODIANS_MAX * (DEAL_BYTES_MAX + 8)
 
 
 def write_deals(folder: Path, deals: Sequence[Deal]) -> None:
-    """Keep the deals in place of others. Durable on return."""
+    """Durably replace the stored deals."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     files.write_atomically(folder / KEY_FILE, codec.encode(list(deals)), files.SECRET_MODE)
 
 
 def read_deals(folder: Path) -> tuple[Deal, ...]:
-    """The deals; none where there is no file. Raises Refused `config.*`, `codec.*`."""
+    """Return the stored deals, or none if there is no file. Raises Refused `config.*`, `codec.*`."""
     path = folder / KEY_FILE
     if not path.exists():
         return ()

@@ -1,9 +1,9 @@
-"""The node's part in finding patients: a part of each tag, id or nothing, and a line of who asked, before any answer.
+"""The node's patient discovery service. It logs every lookup before answering it.
 
-    data/patients/key                 the deals that make the tag key (`key_file`)
-    data/patients/directory.sqlite    who can be found here, and who looked (`directory`)
+    data/patients/key                 the deals that define the tag key (`key_file`)
+    data/patients/directory.sqlite    the patient index and lookup log (`directory`)
 
-Whoever asks is a member of the network, or works for one, and stands in the newest state; the rates are the member's.
+A requester must be a member institution or one of its staff in the newest state. Rate limits apply per institution.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from consilium.runtime.clock import NodeClock
 
 DIRECTORY_FILE: Final = "directory.sqlite"
 QUESTION_AGE_MS_MAX: Final = 5 * 60 * 1000
-"""Who asks and the node must agree on the time by so much."""
+"""The maximum clock difference between the requester and the node."""
 CARDS_MAX: Final = 4_096
 
 
@@ -53,9 +53,11 @@ class _Left(NamedTuple):
 
 
 class PatientDesk:
-    """See the module; implements `FindingDesk`. Without a wallet the node is nobody's, and every method refuses.
+    """Implements `FindingDesk`.
 
-    `questions_per_day` is how many of a kind an institution may ask."""
+    Without a wallet, its methods raise Refused. `questions_per_day` limits each institution's requests of each
+    kind.
+    """
 
     def __init__(
         self,
@@ -120,9 +122,9 @@ class PatientDesk:
         self._own()
         read, state, now_ms = read_card(card), self._state(), self._clock()
         known = identity.require(state, read.patient)
-        # For whom it is made only its reader can know: who else has it learns no more than the id.
+        # Only the card's reader can tell whom it was made for. Any other holder learns only the id.
         if not now_ms < read.not_after_ms <= now_ms + CARD_TTL_MS + CLOCK_MS_MAX or known.kind != "patient":
-            raise Refused("patients.bad_card", "it is over, or holds for too long")
+            raise Refused("patients.bad_card", "the card has expired, or is valid for too long")
         if not any(read.is_signed_by(key, self._chain_id, self._own().identity) for key in known.keys):
             raise Refused("patients.bad_card", "no key of this patient signed it for this institution")
         kept = {at: one for at, one in self._cards.items() if one.not_after_ms > now_ms}
@@ -132,7 +134,7 @@ class PatientDesk:
         self._cards[place] = _Left(read.patient, card, read.not_after_ms, None)
 
     async def take_card(self, question: Question, place: bytes) -> str | None:
-        """See `FindingDesk`. The same question gets the same answer, for an answer may be lost."""
+        """See `FindingDesk`. Repeating the same request returns the same card, in case a response was lost."""
         digest, _ = await asyncio.to_thread(self._ask, question, "patients.take", place)
         found = self._cards.get(place)
         if found is None or found.not_after_ms <= self._clock() or found.taken_by not in (None, digest):
@@ -141,13 +143,13 @@ class PatientDesk:
         return found.card
 
     def sweep(self) -> int:
-        """Forget erased patients, and lines that are too old. Returns how many patients. Blocks for the disk."""
+        """Remove erased patients and expired log entries, and return the number of patients. Blocks on disk I/O."""
         if self._wallet is None or not (self._folder / DIRECTORY_FILE).exists():
             return 0
         state = self._state()
         return self._directory.sweep(lambda patient: patient_erased(state, patient), self._clock())
 
-    # Inside; these block
+    # Blocking helpers
 
     def _own(self) -> Wallet:
         if self._wallet is None:
@@ -159,11 +161,14 @@ class PatientDesk:
         with self._lock:
             key = combine(deals, lambda who, key: identity.key_standing(state, who, key, now_ms) is None)
             if key.chain_id != self._chain_id:
-                raise Refused("patients.bad_deal", "they are for another network")
+                raise Refused("patients.bad_deal", "the deals are for another network")
             present = self._load()
             is_other = present is not None and present.key.point != key.point
             if is_other and not replace:
-                raise Refused("patients.other_key", "nobody who is registered here would be found any more")
+                raise Refused(
+                    "patients.other_key",
+                    "with this key, no patient who is registered here could be found any more",
+                )
             share = share_of(deals, key, wallet.identity, wallet.encryption)
             write_deals(self._folder, deals)
             self._installed = _Installed(tuple(deals), key, share)
@@ -179,7 +184,7 @@ class PatientDesk:
             deals = read_deals(self._folder)
             if not deals:
                 return None
-            # Who signed was asked when they came: signing keys are changed, and the deals stay.
+            # The signers were checked at installation. Their keys may have been rotated since.
             key = combine(deals, lambda who, key: True)
             share = share_of(deals, key, self._wallet.identity, self._wallet.encryption)
             self._installed = _Installed(deals, key, share)
@@ -209,14 +214,16 @@ class PatientDesk:
         if patient_erased(state, patient):
             raise Refused("erasure.erased", patient.hex())
         if len(sealed) != SEALED_PATIENT_BYTES:
-            raise Refused("codec.malformed", f"a sealed patient has {SEALED_PATIENT_BYTES} bytes")
+            raise Refused(
+                "codec.malformed", f"an encrypted patient id must have {SEALED_PATIENT_BYTES} bytes"
+            )
         self._directory.register(patient, locator, sealed, agreed, self._clock())
 
     def _seen(self, patient: bytes) -> tuple[int, list[Line]]:
         return self._directory.numbers(patient), self._directory.lines(patient)
 
     def _ask(self, question: Question, method: str, payload: bytes) -> tuple[bytes, bytes]:
-        """Check and log a member's question. Returns its digest, and the institution that answers for it."""
+        """Verify and log a member's request. Return its digest and the responsible institution."""
         digest = self._require(question, method, payload)
         institution = institution_of(self._state(), question.asker)
         if institution is None:
@@ -227,7 +234,7 @@ class PatientDesk:
         return digest, institution
 
     def _require(self, question: Question, method: str, payload: bytes) -> bytes:
-        """That who is named asks this, here and now."""
+        """Verify a request's time, key and signature, and return its digest."""
         wallet, state, now_ms = self._own(), self._state(), self._clock()
         if self._clock.apart_ms(question.time_ms) > QUESTION_AGE_MS_MAX:
             raise Refused("patients.stale_question", f"asked at {question.time_ms} ms; it is {now_ms} ms")

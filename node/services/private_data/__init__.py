@@ -1,1 +1,1 @@
-"""Sealed letters: what a node keeps off the chain for things in state, and gives to those whom they name."""
+"""Private data: encrypted off-chain documents that state objects reference, served to the readers that they list."""

@@ -1,4 +1,4 @@
-"""What a running node answers about sealed letters: the part of `node.rpc.api` that is theirs."""
+"""The private data part of the node's API (`node.rpc.api`)."""
 
 from __future__ import annotations
 
@@ -8,20 +8,25 @@ from consilium.node.peers.messages import LetterRequest
 
 
 class Given(NamedTuple):
-    """A letter, sealed to whoever asked. None, where they need its answer and gave a wrong one: then `tries_left` says
-    how many more this node takes."""
+    """Private data encrypted for the requester.
+
+    After a wrong passcode, `sealed` is None and `tries_left` gives the remaining attempts at this node.
+    """
 
     sealed: bytes | None
     tries_left: int | None = None
 
 
 class LetterDesk(Protocol):
-    """Both methods raise Refused `letters.*`, `identity.*` and `vault.*`."""
+    """The private data service. Both methods raise Refused `letters.*`, `identity.*` and `vault.*`."""
 
     async def leave(self, request: LetterRequest, letter: bytes) -> None:
-        """Keep a letter, which the thing that the request names has in state; durable on return."""
+        """Durably store private data that the request's state object references."""
         ...
 
     async def fetch(self, request: LetterRequest, reply_to: bytes) -> Given:
-        """A letter, sealed to an X25519 key that the request is signed with. Also raises `custodian.stale`."""
+        """Return private data, encrypted for the X25519 key that the request's signature covers.
+
+        Also raises `custodian.stale`.
+        """
         ...

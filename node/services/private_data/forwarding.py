@@ -1,9 +1,9 @@
-"""Nodes pass letters on, so that a program needs no other node than its own.
+"""Replicate and fetch private data between nodes, so that a client needs only its own node.
 
-A letter that is left at a node goes to one more, a validator where there is one: it outlives a disk. Whoever lacks a
-letter asks its peers, and then one validator to ask its own: a pharmacy and a clinic may both be observers, which know
-validators alone. What travels is the client's own signed request, which each node checks for itself, and an answer that
-only the client can open: no node has to trust another.
+Stored data is copied to one more node, preferably a validator, to survive a disk failure. A node that lacks data
+asks its peers, then asks one validator to ask its own, because observers may know only validators. Each node
+verifies the client's signed request itself, and only the client can decrypt the response, so nodes need not trust
+each other.
 """
 
 from __future__ import annotations
@@ -20,26 +20,28 @@ from consilium.node.services.private_data.api import Given, LetterDesk
 
 KINDS: Final = (Kind.LETTER_ASK, Kind.LETTER_ANSWER)
 PASSES_ON: Final = "letters"
-"""The word by which a node tells its peers that it knows these messages, among what else it tells about itself."""
+"""The capability that a node advertises if it supports these messages."""
 ANSWER_S: Final = 6.0
-"""So long a peer has to answer: it may wait for a block first."""
+"""The timeout for a peer's response. The peer may wait for a block first."""
 HEAD_START_S: Final = 1.0
-"""A letter goes to the next peer if one has not taken it by then."""
+"""The delay before the data is also offered to the next peer."""
 TRIED_MAX: Final = 3
-"""Peers that are offered a letter, where none takes it."""
+"""The number of peers that are offered a copy."""
 ANSWERED_AT_ONCE: Final = 128
 ASKED_AT_ONCE: Final = 32
-"""By one peer."""
+"""The limit of concurrent requests from one peer."""
 ELSEWHERE: Final = frozenset({"letters.not_here", "vault.damaged", "vault.unavailable"})
-"""Why a letter is not to be had here, and may be from others."""
+"""The local errors after which peers are tried."""
 _KEPT: Final = b""
 _TRIES_BYTES: Final = 1
-"""So long is an answer that says how many tries are left."""
+"""The length of a response that holds the number of remaining tries."""
 
 
 class LetterPost:
-    """Implements `LetterDesk` on the node's `own` one and on its peers. `about` tells what a peer said of itself,
-    `validators` who they are."""
+    """Implements `LetterDesk` using the local service `own` and the node's peers.
+
+    `about` returns a peer's capabilities, and `validators` the validator keys.
+    """
 
     def __init__(
         self,
@@ -57,10 +59,10 @@ class LetterPost:
         )
 
     async def leave(self, request: LetterRequest, letter: bytes) -> None:
-        """See `LetterDesk`. One more node has it on return, unless none takes it."""
+        """Store private data locally and on one peer, unless no peer accepts it."""
         await self._own.leave(request, letter)
         ask = LetterAsk(UNSENT, request, letter=letter)
-        # Another order for each letter, so that all peers get their part of them.
+        # Order peers by digest, so that copies are spread evenly.
         near = sorted(
             self._near(), key=lambda peer: [a ^ b for a, b in zip(peer, request.digest, strict=True)]
         )
@@ -80,7 +82,7 @@ class LetterPost:
         """A message of one of KINDS. Raises Refused where it is malformed."""
         self._questions.handle(peer, kind, body)
 
-    # Inside
+    # Helpers
 
     def _near(self) -> list[bytes]:
         return sorted(peer for peer in self._peers.connected() if PASSES_ON in self._about(peer).split())
@@ -88,7 +90,7 @@ class LetterPost:
     async def _fetch(
         self, request: LetterRequest, reply_to: bytes, *, far: bool, besides: bytes | None = None
     ) -> Given:
-        """From here, or from peers; with `far`, from theirs too."""
+        """Fetch locally, then from peers, and with `far` also from their peers."""
         try:
             return await self._own.fetch(request, reply_to)
         except Refused as refusal:
@@ -106,7 +108,7 @@ class LetterPost:
             return Given(None, found[0]) if len(found) == _TRIES_BYTES else Given(found)
 
     async def _first(self, peers: Sequence[bytes], ask: LetterAsk, head_start_s: float = 0) -> bytes | None:
-        """What the first says that has it, else whatever one says; each is asked so long after the one before."""
+        """Ask peers in turn, `head_start_s` apart. Return the first success, or else any wrong-passcode response."""
         left, wrong = list(peers), None
         within_s = 2 * ANSWER_S if ask.far else ANSWER_S
         async with Gathering[bytes, bytes | None]() as asking:

@@ -1,14 +1,13 @@
-"""Takes sealed letters and gives them out, as things in state say (`contracts.kernel.letters`).
+"""Store and serve private data according to the state objects that reference it (`contracts.kernel.letters`).
 
-A letter is taken once certified state names its digest, and given to whoever the thing names as a reader, in the state
-that is certified and in the newest. As a custodian does, the node first makes sure that it has every block. The answer
-is sealed to a key of the request, so nobody gains by sending one again. Letters lie in the institution's vault.
+Data is accepted once certified state references its digest, and is stored in the vault. It is served to readers
+that the object lists in both the certified and the newest state, after a freshness check. The response is encrypted
+for a key in the request, so replaying a request gains nothing.
 
-A guarded reader also gives the answer that the letter's beginning checks. Wrong ones are counted, and durable before
-the asker hears of them; after TRIES_MAX the letter is given to no such reader any more.
+A guarded reader must also supply a passcode proof, which is checked against the start of the data. Wrong attempts
+are counted durably before the response is sent. After TRIES_MAX, guarded readers are locked out.
 
-A pharmacy's counters leave and fetch many at the same time: these are looked into and stored together
-(`runtime.batch_executor`).
+Concurrent requests are checked and stored in batches (`runtime.batch_executor`).
 """
 
 from __future__ import annotations
@@ -47,16 +46,19 @@ from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import KeptLetter, LetterIndex
 
 CLOCK_MS_MAX: Final = 5 * 60 * 1000
-"""The asker's computer and the node must agree on the time by so much."""
+"""The maximum clock difference between the requester and the node."""
 NAMED_WAIT_S: Final = 5.0
-"""So long a node waits for its own chain to name a letter: the asker's may be a moment ahead."""
+"""How long to wait for the local chain to reference the data, because the requester's node may be ahead."""
 LETTERS: Final = "letters"
-"""The threads that look into state for them."""
+"""The name of the thread pool for state checks."""
 OWN_LETTER_BYTES_MAX: Final = THING_LETTER_BYTES_MAX
-"""A patient's letters count for the institution that enrolled the patient, and what the holder of a thing's key leaves
-counts for the first institution that reads it: so they are short."""
+"""The size limit for data from patients and object key holders.
+
+It is small because it counts against an institution's quota: the patient's sponsor, or the first institution among
+the readers.
+"""
 READ_AT_ONCE: Final = 4
-"""Rounds of reading: an object store answers slowly, and many at a time."""
+"""The number of concurrent read batches, because an object store is slow but parallel."""
 
 _T = TypeVar("_T")
 _Right = Callable[[LetterKind, StateReader, bytes, bytes, int], bool]
@@ -64,7 +66,7 @@ _Right = Callable[[LetterKind, StateReader, bytes, bytes, int], bool]
 
 
 class Ledger(Protocol):
-    """What is read of the chain. Methods block for the disk."""
+    """The chain data that this service reads. Methods block on disk I/O."""
 
     def tip(self) -> Header: ...
 
@@ -74,7 +76,9 @@ class Ledger(Protocol):
 
 
 class _Left(NamedTuple):
-    """A letter to keep, the institution that it counts for, and its only thing, as in `KeptLetter`."""
+    """Private data to store, with the institution that it is charged to and its bound state object, as in
+    `KeptLetter`.
+    """
 
     digest: bytes
     letter: bytes
@@ -83,8 +87,11 @@ class _Left(NamedTuple):
 
 
 class LetterDesk:
-    """See the module. `kinds` are those that contracts name, `confirm` returns once this node has every block, and
-    `next_block` gives the event of the next one."""
+    """The local private data service.
+
+    `kinds` returns the contracts' private data types, `confirm` runs a freshness check, and `next_block` returns
+    the next block's event.
+    """
 
     def __init__(
         self,
@@ -107,28 +114,30 @@ class LetterDesk:
         self._confirm = confirm
         self._next_block = next_block
         self._trying = threading.Lock()
-        """One answer at a time: many together would all be looked at before one of them counts."""
+        """Serialises passcode checks, because concurrent guesses would all be checked before any was counted."""
         self._looking = Rounds[Callable[[], Any], Any](LETTERS, "rpc.busy", each)
         self._keeping = Rounds[_Left, None](VAULT, "rpc.busy", self._keep)
         self._reading = Rounds[Callable[[], Given], Given](VAULT, "rpc.busy", each, at_once=READ_AT_ONCE)
 
     async def leave(self, request: LetterRequest, letter: bytes) -> None:
-        """Keep a letter; durable on return. Raises Refused `letters.*`, `identity.*`, `vault.*`."""
+        """Durably store private data. Raises Refused `letters.*`, `identity.*`, `vault.*`."""
         if letter_digest(letter) != request.digest:
             raise Refused("letters.damaged", request.digest.hex())
         institution, thing = await self._named(partial(self._sender, request, len(letter)))
         await self._keeping.ask(_Left(request.digest, letter, institution, thing))
 
     async def fetch(self, request: LetterRequest, reply_to: bytes) -> Given:
-        """A letter, sealed to the X25519 key `reply_to`, which the request is signed with. Raises Refused `letters.*`,
-        `identity.*`, `vault.*`, `custodian.stale`."""
-        # Others ask in vain more often than not: they are told before this node asks a quorum.
+        """Return private data, encrypted for the X25519 key `reply_to`, which the request's signature covers.
+
+        Raises Refused `letters.*`, `identity.*`, `vault.*`, `custodian.stale`.
+        """
+        # Most requests from peers miss, so check locally before the freshness check.
         reader = await self._named(partial(self._reader, request, reply_to))
         await self._confirm()
         return await self._reading.ask(partial(self._sealed, request, reader, reply_to))
 
     async def _named(self, question: Callable[[], _T]) -> _T:
-        """The answer to a question, which is asked again after each block while the thing does not name the letter."""
+        """Run a check, and retry it after each block while the state does not yet reference the data."""
         end_s = asyncio.get_running_loop().time() + NAMED_WAIT_S
         while True:
             next_block = self._next_block()
@@ -146,10 +155,10 @@ class LetterDesk:
             except TimeoutError:
                 raise unnamed from None
 
-    # These block.
+    # Blocking helpers
 
     def _require(self, request: LetterRequest, method: str, payload: bytes) -> bytes:
-        """Who asks this, here and now: an identity, or a key that speaks for itself."""
+        """Verify a request, and return the requester: an identity, or a key that acts on its own behalf."""
         now_ms, asker, key = self._clock(), request.asker, request.key
         if self._clock.apart_ms(request.time_ms) > CLOCK_MS_MAX:
             raise Refused("letters.stale_request", f"asked at {request.time_ms} ms; it is {now_ms} ms")
@@ -165,8 +174,10 @@ class LetterDesk:
         return asker or key
 
     def _sender(self, request: LetterRequest, size: int) -> tuple[bytes, bytes]:
-        """The institution that a letter counts for, and its only thing, if it is guarded: who has a link could else
-        have another thing name the letter, and guess at leisure."""
+        """Return the institution to charge, and for guarded data the only object that it is bound to.
+
+        Otherwise a link holder could reference the data from another object and guess the passcode without limit.
+        """
         state, sender = self._ledger.tip_state(), self._require(request, "letters.leave", b"")
         if request.asker is None:
             return self._from_home(request, size, state), b""
@@ -181,11 +192,14 @@ class LetterDesk:
         if is_patient and not self._may(LetterKind.may_read, request, sender, certified):
             raise Refused("letters.not_a_member", request.key.hex())
         if is_patient and size > OWN_LETTER_BYTES_MAX:
-            raise Refused("letters.bad_size", f"{size} bytes; a patient's has at most {OWN_LETTER_BYTES_MAX}")
+            raise Refused(
+                "letters.bad_size",
+                f"{size} bytes; a patient's private data can have at most {OWN_LETTER_BYTES_MAX}",
+            )
         return institution, request.thing if is_guarded else b""
 
     def _from_home(self, request: LetterRequest, size: int, state: StateReader) -> bytes:
-        """The institution that a letter counts for which the holder of the thing's own key leaves."""
+        """Return the institution to charge for data stored with the state object's own key."""
         certified = _Certified(self._ledger)
         self._require_named(request, certified)
         for kind in self._naming(request, certified):
@@ -200,7 +214,7 @@ class LetterDesk:
         raise Refused("letters.not_a_member", request.key.hex())
 
     def _reader(self, request: LetterRequest, reply_to: bytes) -> bytes:
-        """Who asks, where the letter is here for them."""
+        """Return the requester, if the data is stored here and they may read it."""
         reader = self._require(request, "letters.fetch", reply_to + (request.answer or b""))
         certified = _Certified(self._ledger)
         self._require_named(request, certified)
@@ -212,7 +226,7 @@ class LetterDesk:
             raise Refused("letters.not_named", request.digest.hex())
 
     def _naming(self, request: LetterRequest, state: StateReader) -> list[LetterKind]:
-        """The kinds of letters of which the thing names this one."""
+        """Return the private data types under which the state object references this digest."""
         time_ms = self._time_ms()
         return [
             kind
@@ -222,7 +236,7 @@ class LetterDesk:
         ]
 
     def _may(self, how: _Right, request: LetterRequest, reader: bytes, state: StateReader) -> bool:
-        """Whether the thing names this reader."""
+        """Return whether the state object grants this reader the right `how`."""
         time_ms = self._time_ms()
         return any(
             how(kind, state, request.thing[len(kind.slot.prefix) :], reader, time_ms)
@@ -232,8 +246,11 @@ class LetterDesk:
     def _require_here(
         self, request: LetterRequest, reader: bytes, certified: StateReader
     ) -> tuple[KeptLetter, bool]:
-        """That the thing names this reader, and the letter is kept here. Returns whether they need its answer."""
-        # Who reads no longer by the newest block does not read, even where the next has not certified it yet.
+        """Check that the reader is listed and the data is stored here.
+
+        Return its entry and whether a passcode is needed.
+        """
+        # Honour a revocation in the newest block, even if it is not certified yet.
         states = (certified, self._ledger.tip_state())
         is_free = all(self._may(LetterKind.may_read, request, reader, state) for state in states)
         if not is_free and not all(self._may(LetterKind.may_try, request, reader, state) for state in states):
@@ -255,7 +272,7 @@ class LetterDesk:
         return Given(boxes.seal_to(reply_to, letter))
 
     def _found(self, request: LetterRequest, reader: bytes) -> tuple[bytes, bool]:
-        """The letter, and whether this reader needs its answer."""
+        """Return the data, and whether this reader needs a passcode."""
         known, is_guarded = self._require_here(request, reader, _Certified(self._ledger))
         kept = self._vault.get(known.envelope)
         if kept is None:
@@ -263,9 +280,9 @@ class LetterDesk:
         return from_vault(kept), is_guarded
 
     def _tries_left(self, request: LetterRequest, letter: bytes) -> int | None:
-        """None where the answer is right, and may still be; else how many wrong ones this node takes yet."""
+        """Return None if the passcode is correct and the data is not locked, and otherwise the remaining tries."""
         tries_left = TRIES_MAX - self._index.wrong_answers(request.digest)
-        if tries_left <= 0 or request.answer is None:  # who gives none has guessed nothing
+        if tries_left <= 0 or request.answer is None:  # A missing passcode does not count as a guess.
             return max(0, tries_left)
         said = check_of(request.answer)
         if said == letter[:CHECK_BYTES]:
@@ -273,7 +290,7 @@ class LetterDesk:
         return max(0, TRIES_MAX - self._index.wrong_answers(request.digest, said))
 
     def _keep(self, left: Sequence[_Left]) -> list[Refused | None]:
-        """Keep letters with one write. Where the vault refuses that, each is tried by itself."""
+        """Store several items in one write. If the vault rejects it, retry them individually."""
         answers = each([partial(self._noted, one) for one in left])
         new = [one for one in answers if isinstance(one, tuple)]
         if new:
@@ -286,12 +303,12 @@ class LetterDesk:
         return [one if isinstance(one, Refused) else None for one in answers]
 
     def _noted(self, left: _Left) -> tuple[bytes, bytes] | None:
-        """What the vault is to be given; None where it has the letter: leaving it again costs no write."""
+        """Index an item and return its vault entry, or None if the vault already has it."""
         known = self._index.find(left.digest)
         if known is not None and self._vault.has(known.envelope):
             return None
         envelope, kept = in_vault(left.letter)
-        # Where the vault then fails, the note stands: whoever leaves the letter again mends it, or the sweep ends it.
+        # If the vault write then fails, the index entry remains until a retry repairs it or the sweep removes it.
         self._index.add(left.digest, KeptLetter(envelope, left.institution, len(left.letter), left.thing))
         return envelope, kept
 
@@ -300,8 +317,7 @@ class LetterDesk:
 
 
 class _Certified:
-    """State of which each value is proved against the newest header: once, however many kinds of letters a thing
-    has."""
+    """A state reader that verifies each value against the newest header, and caches the result."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -314,6 +330,6 @@ class _Certified:
 
 
 def _place(kind: LetterKind, key: bytes) -> bytes | None:
-    """Where a state key's thing is among those of a kind."""
+    """Return the state key without the type's prefix, or None if the key is not of that type."""
     prefix, size = kind.slot.prefix, sum(kind.slot.parts)
     return key[len(prefix) :] if key.startswith(prefix) and len(key) == len(prefix) + size else None

@@ -1,9 +1,8 @@
-"""Drops letters that nothing in state names any more: the thing is gone or over, or names another, or its patient was
-erased.
+"""Garbage-collect private data whose state object is deleted, closed or changed, or whose patient was erased.
 
-A thing may move to another key in each operation, so no letter remembers where its thing is. Instead all of state is
-read, held still, and what is named there stays. That takes seconds for a million keys, so it is done the less often the
-longer it takes. Who may read is asked of state at each request, and waits for none of this.
+An object can move to another key in any operation, so the data does not record its location. Instead, a state
+snapshot is scanned and referenced data is kept. That takes seconds per million keys, so slower scans run less
+often. Access control is checked on every request and does not depend on the sweep.
 """
 
 from __future__ import annotations
@@ -23,23 +22,25 @@ from consilium.storage.vault.private_data import LetterIndex
 
 PAUSE_S: Final = 60.0
 PAUSE_FACTOR: Final = 100
-"""The pause is at least so many times as long as reading took."""
+"""The minimum pause, as a multiple of the scan's duration."""
 DROPPED_AT_ONCE: Final = 1_000
 
 _log = structlog.get_logger("consilium.letters")
 
 
 class Chain(Protocol):
-    """The chain's store, as far as it is read here."""
+    """The part of the chain store that the sweep reads."""
 
     def state_rows(self) -> Iterator[tuple[bytes, bytes, bytes]]:
-        """(key hash, key, value) of all that stands after the tip, held still."""
+        """Yield (key hash, key, value) for a snapshot of the state at the tip."""
         ...
 
 
 class LetterSweep:
-    """See the module. `current`: whether this node has followed the chain to its tip, and that is the network's: an
-    older state does not know yet what a restored vault has letters for."""
+    """The private data garbage collector.
+
+    It runs only while `current` is true, because an older state may not yet reference the data in a restored vault.
+    """
 
     def __init__(
         self,
@@ -59,14 +60,14 @@ class LetterSweep:
         self._current = current
 
     async def run(self) -> None:
-        """For ever. Dies only of faults of this node."""
+        """Run until cancelled. Only a local fault ends the task."""
         while True:
             began_s = monotonic_s()
             await self.round()
             await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (monotonic_s() - began_s)))
 
     async def round(self) -> int:
-        """Drop what is not named. Returns how many letters."""
+        """Delete unreferenced private data, and return the number of items."""
         if not self._index.totals.letters or not self._current():
             return 0
         unnamed = sorted(await asyncio.to_thread(self._unnamed))
@@ -77,7 +78,7 @@ class LetterSweep:
         return len(unnamed)
 
     def _unnamed(self) -> set[bytes]:
-        """Letters that were here before state was read, and are not named there."""
+        """Return the digests that were stored before the scan and are not referenced in state."""
         unnamed, time_ms, kinds = self._index.digests(), self._time_ms(), self._kinds()
         erased, whose = set[bytes](), dict[bytes, bytes]()
         prefixes = tuple(kind.slot.prefix for kind in kinds)
@@ -100,7 +101,10 @@ class LetterSweep:
         return unnamed.difference(digest for digest, patient in whose.items() if patient not in erased)
 
     def _is_for_another(self, digest: bytes, thing: bytes) -> bool:
-        """Anybody with an account can have a thing of theirs name a letter: that neither keeps nor ends it."""
+        """Return whether the data is bound to a different object.
+
+        Any account can reference a digest, which must not keep or delete the data.
+        """
         known = self._index.find(digest)
         return known is not None and known.thing not in (b"", thing)
 

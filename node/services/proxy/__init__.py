@@ -1,1 +1,1 @@
-"""Calls to institutions' own nodes that other nodes pass on, sealed: a page in a browser talks to one node alone."""
+"""Forward encrypted calls to other institutions' nodes, so that a browser needs to reach only one node."""

@@ -1,4 +1,4 @@
-"""What a running node does with calls to institutions: the part of `node.rpc.api` that is theirs."""
+"""The call forwarding part of the node's API (`node.rpc.api`)."""
 
 from __future__ import annotations
 
@@ -6,9 +6,12 @@ from typing import Protocol
 
 
 class CallDesk(Protocol):
-    """Passes calls on."""
+    """Forwards encrypted calls to institutions."""
 
     async def ask(self, institution: bytes, sealed: bytes) -> bytes:
-        """What an institution's node answers a sealed call, sealed to who made it. Raises Refused
-        `institutions.unreached`, `rpc.busy`, and `sealing.*` where it is this one and the call is not sealed to it."""
+        """Send an encrypted call to an institution's node, and return its response, encrypted for the caller.
+
+        Raises Refused `institutions.unreached`, `rpc.busy`, or `sealing.*` if the call is for this node and cannot
+        be decrypted.
+        """
         ...

@@ -1,12 +1,11 @@
-"""Passes sealed calls on to the institutions that they are for, and answers those for its own.
+"""Forward encrypted calls to their institutions, and answer those for this one.
 
-A page in a browser knows one node. What it has to say to others, such as the custodians of a sensitive record, it seals
-to their institutions (`client.rpc.sealed_calls`). So this node learns whom a call is for, when, and how long it and its
-answer are, and can lose them; it can neither read nor change them. Where the institution's node is no peer, as for most
-observers, a validator is asked to pass the call on.
+A browser knows one node, and encrypts its calls to other institutions (`client.rpc.sealed_calls`). This node sees
+their recipient, timing and size and could drop them, but cannot read or change them. If the target is not a peer,
+as is usual for observers, a validator forwards the call.
 
-An institution may run several nodes. Then the first of its validators that is there answers, from wherever somebody
-asks: so two who are to meet at an institution do.
+If an institution runs several nodes, its first reachable validator always answers, so that two clients meet at the
+same node.
 """
 
 from __future__ import annotations
@@ -24,27 +23,30 @@ from consilium.node.peers.requests import UNSENT, PeerQuestions
 
 KINDS: Final = (Kind.CALL_ASK, Kind.CALL_ANSWER)
 PASSES_ON: Final = "calls"
-"""The word by which a node tells its peers that it knows these messages, among what else it tells about itself."""
+"""The capability that a node advertises if it supports these messages."""
 ANSWER_S: Final = 20.0
-"""So long an institution has to answer: it may wait for a block, and for a quorum."""
+"""The timeout for an institution's response. It may wait for a block and for a quorum."""
 FAR_S: Final = 25.0
-"""The same with a validator between: still less than a call of the RPC has."""
+"""The timeout for a call through a validator. It is still below the RPC's method timeout."""
 WAITING_MAX: Final = 256
-"""Calls of this node's clients that are on their way."""
+"""The limit of outstanding calls from this node's clients."""
 WAITING_PER_INSTITUTION_MAX: Final = 64
 """Keeps the calls to one slow institution from using up WAITING_MAX."""
 ANSWERED_AT_ONCE: Final = 16
 ASKED_AT_ONCE: Final = 4
-"""Of one peer: so many of the longest answers fit into what is kept for it to be sent."""
+"""The limit of concurrent calls from one peer. That many maximum-size responses fit in its outbox."""
 TRIED_MAX: Final = 2
-"""Validators that are asked to pass a call on."""
+"""The number of validators that are tried as intermediaries."""
 
 Answer = Callable[[bytes], Awaitable[bytes | None]]
 
 
 class InstitutionCalls:
-    """See the module. `key` is this node's. `own` is the institution that runs it, and `answer` opens and answers a
-    call to it; None for a node without a wallet. `about` tells what a peer said of itself."""
+    """Routes encrypted calls.
+
+    `key` is this node's key, and `own` its institution, or None without a wallet. `answer` handles a call to that
+    institution, and `about` returns a peer's capabilities.
+    """
 
     def __init__(
         self,
@@ -70,7 +72,7 @@ class InstitutionCalls:
         """See `api.CallDesk`."""
         total = self._waiting.total()
         if total >= WAITING_MAX or self._waiting[institution] >= WAITING_PER_INSTITUTION_MAX:
-            raise Refused("rpc.busy", f"{total} calls to institutions are on their way")
+            raise Refused("rpc.busy", f"{total} calls to institutions are outstanding")
         self._waiting[institution] += 1
         try:
             found = await self._found(CallAsk(UNSENT, institution, sealed, far=True), besides=None)
@@ -88,14 +90,14 @@ class InstitutionCalls:
         """A message of one of KINDS. Raises Refused where it is malformed."""
         self._questions.handle(peer, kind, body)
 
-    # Inside
+    # Helpers
 
     async def _said(self, peer: bytes, ask: CallAsk) -> bytes | None:
         return await self._found(ask, besides=peer)
 
     @property
     def is_first(self) -> bool:
-        """Whether this node answers for its institution, and not another one of it."""
+        """Whether this node is the one that answers for its institution."""
         return self._own is not None and self._first(self._own) in (None, self._key)
 
     def _first(self, institution: bytes) -> bytes | None:
@@ -105,11 +107,11 @@ class InstitutionCalls:
         return next((key for key in there if key == own or self._knows(key)), None)
 
     def _knows(self, peer: bytes) -> bool:
-        """Whether a peer is there and passes calls on."""
+        """Return whether a peer is connected and forwards calls."""
         return peer in self._peers.connected() and PASSES_ON in self._about(peer).split()
 
     async def _found(self, ask: CallAsk, besides: bytes | None) -> bytes | None:
-        """The answer from here, from the institution's node, or with `far` from a validator that asks that one."""
+        """Get the response locally, from the institution's node, or with `far` through a validator."""
         first, is_own = self._first(ask.institution), ask.institution == self._own
         if is_own and (not ask.far or first in (None, self._key)):
             return await self._answer(ask.sealed)
@@ -118,7 +120,7 @@ class InstitutionCalls:
             found = await self._questions.put(first, near, ANSWER_S)
             return await self._answer(ask.sealed) if found is None and is_own else found
         if besides is not None:
-            return None  # who asks has tried others, or will
+            return None  # The requesting peer tries other routes itself.
         known = [one.key for one in self._validators() if self._knows(one.key)]
         for one in random.sample(known, min(TRIED_MAX, len(known))):
             if (found := await self._questions.put(one, ask, FAR_S)) is not None:

@@ -1,1 +1,1 @@
-"""Acts of people at home: what they signed with a key of its own, and this institution's node hands in for them."""
+"""Relay operations that home users signed with their own keys, as transactions of this node's institution."""

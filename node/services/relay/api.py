@@ -1,4 +1,4 @@
-"""What a running node does with acts of people at home: the part of `node.rpc.api` that is theirs."""
+"""The operation relay part of the node's API (`node.rpc.api`)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consilium.client.rpc import Committed
 
 
 class HomeAct(NamedTuple):
-    """An operation with its encoded body, in which the act is that the holder of `key` signed."""
+    """An operation to relay. Its encoded body includes the signature by `key`."""
 
     operation: str
     key: bytes
@@ -17,12 +17,12 @@ class HomeAct(NamedTuple):
 
 
 class CarryingDesk(Protocol):
-    """Hands them in."""
+    """Submits relayed operations."""
 
     async def carry(self, chain_id: bytes, acts: Sequence[HomeAct]) -> Committed:
-        """Have the ledger decide acts that were signed for this network, as one transaction of the institution, in
-        their order; certified on return. The same acts again get the same answer.
+        """Submit signed operations in order as one transaction of the institution, and return once it is certified.
 
-        Raises Refused `carrying.*`, `carried.*`, `genesis.wrong_network`, `rpc.busy`, `rpc.timeout` (ask again), and
-        as the ledger refuses."""
+        The call is idempotent. Raises Refused `carrying.*`, `carried.*`, `genesis.wrong_network`, `rpc.busy`,
+        `rpc.timeout` (retry), or the ledger's error.
+        """
         ...

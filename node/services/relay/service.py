@@ -1,13 +1,12 @@
-"""Hands in what people at home signed, as transactions of the institution that runs this node.
+"""Submit home users' signed operations as transactions of this node's institution.
 
-Whoever has no identity signs with a key of its own (`contracts.people.carried`), and no hospital's program stands
-beside them. So the node does what such a program would: it looks whether the acts are what their keys signed, and of
-operations that are meant for this; it has the ledger's own rules try them, since a refused transaction stands in the
-chain for good; and it hands them in.
+A user without an identity signs with a separate key (`contracts.people.carried`). The node checks the signatures
+and that the operation types may be relayed. It then does a dry run, because a rejected transaction stays on the
+chain forever, and submits them.
 
-The same acts make the same transaction for some minutes, at every node of the institution that has this wallet: so the
-ledger counts it once, however often somebody asks, and nothing is kept for that on disk. Where the ledger refuses acts
-because they stand already, the node finds the transaction in which they do, and answers with that.
+For several minutes, the same operations produce the same transaction at every node with this wallet, so retries are
+idempotent without stored state. If the ledger rejects operations because they were already executed, the node finds
+and returns that earlier transaction.
 """
 
 from __future__ import annotations
@@ -43,29 +42,32 @@ from consilium.runtime.retry import RetryLater
 from consilium.runtime.threads import Bulkhead
 
 SPAN_MS: Final = 4 * 60 * 1000
-"""The same acts make the same transaction for so long. It is valid for one to two spans: less than ten minutes."""
+"""The period within which the same operations produce the same transaction.
+
+It is valid for one to two periods, under ten minutes.
+"""
 AHEAD_MS_MAX: Final = 2 * 60 * 1000
-"""A chain that was idle is behind the clock; what is further ahead of it than ten minutes it does not take."""
+"""The limit on how far ahead of an idle chain's time to sign. The ledger rejects validity beyond ten minutes."""
 SPANS_BACK_MAX: Final = 360
-"""A day: so long ago acts may have been handed in that are found again."""
+"""The number of periods (one day) that are searched for an earlier submission."""
 ANSWER_S: Final = 15.0
-"""Less than another node waits that passes a call on. Whoever asks again goes on waiting for the same transaction."""
+"""The wait for a commit, shorter than a forwarding node's timeout. A retry waits for the same transaction."""
 UNDECIDED_MAX: Final = 4_096
 NONCE_BYTES: Final = 16
 CARRYING: Final = "carrying"
-"""The threads in which signatures and rules are tried."""
+"""The name of the thread pool for signature checks and dry runs."""
 
 _REQUEST: Final = Tag("consilium/carrying/1")
 
 
 class Ledger(Entrance, Protocol):
-    """Takes transactions in, and knows what became of them."""
+    """Admits transactions and looks up their outcomes."""
 
     async def transaction(self, transaction: bytes) -> Committed: ...
 
 
 class CarryingDesk:
-    """See the module. Without a wallet nothing is handed in. `rules` are those in force."""
+    """The relay service, which is disabled without a wallet. `rules` returns the active contracts."""
 
     def __init__(
         self,
@@ -86,10 +88,12 @@ class CarryingDesk:
         self._by_key = RateLimiter(section.key_acts_per_minute)
         self._in_all = RateLimiter(section.acts_per_minute)
         self._searches = RateLimiter(section.acts_per_minute)
-        """For earlier transactions: one costs ten times as much as a try, and anybody can make up keys and acts."""
+        """Limits searches for earlier transactions, which cost ten dry runs each and can be triggered with made-up
+        keys.
+        """
         self._threads = Bulkhead(CARRYING, "rpc.busy")
         self._undecided: OrderedDict[bytes, Verified[Transaction]] = OrderedDict()
-        """By the name of what was asked: handed in, and nobody was told yet what became of it."""
+        """Submitted transactions whose outcome has not been returned yet, by request digest."""
 
     async def carry(self, chain_id: bytes, acts: Sequence[HomeAct]) -> Committed:
         """See `api.CarryingDesk`."""
@@ -116,7 +120,7 @@ class CarryingDesk:
         return await self._standing(self._wallet, name, operations, refusal)
 
     async def _decided(self, name: bytes, signed: Verified[Transaction]) -> Committed:
-        """What became of it. Where that is not known in time, the next who asks waits for the same transaction."""
+        """Submit a transaction and return its outcome. After a timeout, a retry waits for the same transaction."""
         (answer,) = await self._ledger.submit([signed.raw])
         if answer.code not in (None, "transaction.duplicate"):
             self._undecided.pop(name, None)
@@ -138,8 +142,10 @@ class CarryingDesk:
     async def _standing(
         self, wallet: Wallet, name: bytes, operations: list[Operation], refusal: Refused
     ) -> Committed:
-        """The transaction in which these very acts stand already. Raises the refusal where there is none, or where a
-        minute's searches are used up."""
+        """Return the earlier transaction that executed these operations.
+
+        Raise `refusal` if there is none or searches are rate-limited.
+        """
         if self._searches.take():
             raise refusal
         for one in await self._threads.run(self._earlier, wallet, name, operations):
@@ -148,10 +154,10 @@ class CarryingDesk:
                 return found
         raise refusal
 
-    # These block.
+    # Blocking helpers
 
     def _require_good(self, acts: Sequence[HomeAct]) -> None:
-        """That each is an act from home, whose key signed it for this institution, and that holds."""
+        """Check that each operation may be relayed, is validly signed for this institution, and has not expired."""
         rules, chain_id = self._rules(), self._executor.store.chain_id
         now_ms = self._now_ms()
         for one in acts:
@@ -163,7 +169,7 @@ class CarryingDesk:
             body = codec.decode(one.body, spec.body, OPERATION_BODY_BYTES_MAX)
             act = getattr(body, "act", None)
             if not isinstance(act, CarriedAct):
-                raise Refused("carried.bad_signature", f"{one.operation}: nobody signed it")
+                raise Refused("carried.bad_signature", f"{one.operation}: the operation is not signed")
             if self._wallet is not None and act.carrier not in (None, self._wallet.identity):
                 raise Refused("carried.other_carrier", f"{one.operation}: it names another institution")
             if now_ms >= act.not_after:
@@ -171,7 +177,7 @@ class CarryingDesk:
             require_signed(Carried(chain_id, one.operation, one.key, body))
 
     def _rehearsed(self, signed: Verified[Transaction]) -> Refused | None:
-        """Why the ledger would refuse it, if it would."""
+        """Dry-run the transaction, and return the ledger's error, if any."""
         outcome = self._executor.rehearse(signed, self._now_ms())
         if not outcome.leaves:
             return Refused(outcome.skipped[0][1])
@@ -180,12 +186,14 @@ class CarryingDesk:
         return None if leaf.code == OK else _refusal(signed.value, leaf, detail)
 
     def _earlier(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> list[bytes]:
-        """Ids under which these acts are in the chain, newest first."""
+        """Return the ids of committed transactions with these operations, newest first."""
         store = self._executor.store
         return [one for one in self._ids(wallet, name, operations) if store.place_of(one) is not None]
 
     def _ids(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> Iterator[bytes]:
-        """What the transaction of these acts is called, by when it was made; first as by a clock that is ahead."""
+        """Yield these operations' transaction id for each period, newest first, starting one period ahead for clock
+        skew.
+        """
         chain_id, who, key = self._executor.store.chain_id, wallet.identity, wallet.signing.public
         newest_ms = self._valid_until() + SPAN_MS
         for back in range(SPANS_BACK_MAX):
@@ -194,10 +202,10 @@ class CarryingDesk:
                 Transaction(TRANSACTION_VERSION, chain_id, who, key, name, until, operations, bytes(64))
             )
 
-    # Inside
+    # Helpers
 
     def _signed(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> Verified[Transaction]:
-        """The same for the same acts, for as long as `_valid_until` is."""
+        """Sign the operations deterministically, so that the transaction is the same while `_valid_until` is."""
         return sign_transaction(
             wallet.signing,
             chain_id=self._executor.store.chain_id,
@@ -212,19 +220,22 @@ class CarryingDesk:
         return (min(self._now_ms(), tip_ms + AHEAD_MS_MAX) // SPAN_MS + 2) * SPAN_MS
 
     def _now_ms(self) -> int:
-        """What the next block's time will be, or a little later."""
+        """Return an estimate of the next block's time."""
         return max(self._clock_ms(), self._executor.store.tip.time_ms)
 
 
 def _take(limiter: RateLimiter, key: bytes, count: int) -> None:
     """Count operations against a rate limit. Raises Refused `carrying.too_often` if they exceed it."""
     if wait_s := limiter.take(key, count):
-        detail = f"at most {limiter.limit} acts within a minute; again in {max(1, round(wait_s))} s"
+        detail = (
+            f"at most {limiter.limit} operations are allowed within a minute; retry in "
+            f"{max(1, round(wait_s))} s"
+        )
         raise RetryLater("carrying.too_often", detail, 1 + int(wait_s * 1000))
 
 
 def _refusal(transaction: Transaction, leaf: ReceiptLeaf, detail: str) -> Refused:
-    """With the ledger's own code, and which of the acts it is about."""
+    """Build an error with the ledger's code and the name of the failed operation."""
     said = refused_by_others(leaf.code, detail)
     name = "them" if leaf.failed is None else transaction.operations[leaf.failed].name
     return Refused(said.code, f"the ledger refuses {name}: {said.words}", said.entry)

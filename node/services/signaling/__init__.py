@@ -1,1 +1,1 @@
-"""Rooms: where the two sides of a thing in state tell each other how they can talk, without anybody between."""
+"""WebRTC signaling channels, through which the two participants of a state object set up a direct connection."""

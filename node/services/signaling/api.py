@@ -1,4 +1,4 @@
-"""What a running node answers about rooms: the part of `node.rpc.api` that is theirs."""
+"""The signaling part of the node's API (`node.rpc.api`)."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from typing import NamedTuple, Protocol
 
 
 class Asked(NamedTuple):
-    """Who calls: a side of the thing under a state key, when by its clock, with its signature; and whether the call was
-    passed on, sealed."""
+    """A signed, timestamped request from one participant in a channel.
+
+    `thing` is the channel's state key, and `passed_on` is whether another node relayed the request.
+    """
 
     thing: bytes
     key: bytes
@@ -18,7 +20,7 @@ class Asked(NamedTuple):
 
 
 class Said(NamedTuple):
-    """A text, when its author said it by their own clock, and their signature."""
+    """A signaling message, with its sender's timestamp and signature."""
 
     time_ms: int
     text: bytes
@@ -26,14 +28,14 @@ class Said(NamedTuple):
 
 
 class Heard(NamedTuple):
-    """Texts in the order of their times, and after how long (ms) to ask for more."""
+    """Signaling messages in time order, and the delay in milliseconds before polling again."""
 
     texts: Sequence[Said]
     again_ms: int
 
 
 class Relays(NamedTuple):
-    """TURN servers, credentials for all of them, until when these hold, and whether only they are to be used."""
+    """TURN server URLs with their credentials and expiry. `only` forbids direct connections."""
 
     urls: Sequence[str]
     username: str
@@ -43,18 +45,20 @@ class Relays(NamedTuple):
 
 
 class RoomDesk(Protocol):
-    """All methods raise Refused `rooms.*`, `rpc.busy`."""
+    """The signaling service. All methods raise Refused `rooms.*`, `rpc.busy`."""
 
     async def say(self, asked: Asked, text: bytes) -> int | None:
-        """Keep a text for the other side; the same again changes nothing. Where the same side has said something since,
-        it is not kept: returns when that was."""
+        """Store a message for the other participant.
+
+        Resending is idempotent. If the sender has a newer message, this one is dropped and the newer one's time is
+        returned.
+        """
         ...
 
     async def hear(self, asked: Asked, after_ms: int) -> Heard:
-        """What the other side said after this time of theirs, as soon as there is something, or nothing after a while;
-        at once where the call was passed on."""
+        """Long-poll for the other participant's messages after `after_ms`. Relayed requests return immediately."""
         ...
 
     async def relays(self, asked: Asked) -> Relays:
-        """By which servers the two sides reach each other where they cannot directly."""
+        """Return the TURN servers for participants that cannot connect directly."""
         ...

@@ -1,9 +1,9 @@
-"""TURN servers of the institution, and credentials for them that end by themselves.
+"""Issue time-limited credentials for the institution's TURN servers.
 
-Two browsers behind firewalls reach each other by a TURN server, which passes on what it cannot read. It shares a secret
-with this node: a name that begins with its own end, and a MAC of that name as the password, as coturn takes them with
-`use-auth-secret` (draft-uberti-behave-turn-rest-00, section 2.2). Some servers let nobody go on whose credentials have
-ended, so these hold for as long as the room is open.
+A TURN server relays encrypted traffic between browsers behind firewalls, and shares a secret with this node. The
+username starts with the expiry time and the password is its MAC, as coturn expects with `use-auth-secret`
+(draft-uberti-behave-turn-rest-00, section 2.2). Some servers end a session when its credentials expire, so they
+last as long as the channel is open.
 """
 
 from __future__ import annotations
@@ -29,15 +29,17 @@ _log = structlog.get_logger("consilium.rooms")
 
 
 class RelayServers:
-    """See the module. The secret is read each time: another one counts at once."""
+    """Issues TURN credentials. The secret is read on each call, so a new one takes effect immediately."""
 
     def __init__(self, section: RoomsSection, folder: Path) -> None:
         self._section = section
         self._path = folder / section.relay_secret_file
 
     def given(self, now_ms: int, until_ms: int) -> Relays:
-        """For somebody whose room is open until then. Raises Refused `rooms.no_relay` where the secret cannot be read.
-        Blocks."""
+        """Return credentials for a channel that is open until `until_ms`. Blocks on disk I/O.
+
+        Raises Refused `rooms.no_relay` if the secret cannot be read.
+        """
         section = self._section
         if not section.relay_urls:
             return Relays((), "", "", 0, only=False)
@@ -45,7 +47,7 @@ class RelayServers:
             secret = read_secret(self._path)
         except Refused as refusal:
             _log.error("rooms.no_relay", reason=str(refusal))
-            raise Refused("rooms.no_relay") from None  # where the file is, is the operator's affair
+            raise Refused("rooms.no_relay") from None  # Only the operator should see the file path.
         end_s = min(max(until_ms, now_ms + HOLDS_MS_MIN), now_ms + HOLDS_MS_MAX) // 1000
         username = f"{end_s}:{secrets.token_hex(8)}"
         mac = hmac.new(secret.encode(), username.encode(), hashlib.sha1).digest()

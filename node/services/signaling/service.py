@@ -1,11 +1,11 @@
-"""Keeps rooms: short texts that the two sides of a thing in state leave for each other (`contracts.kernel.rooms`).
+"""Host signaling channels, in which the two participants of a state object exchange short messages.
 
-All of it is in memory, and gone with the node: whoever hears nothing says it again. A call is signed by a side's key,
-and the thing in state says whose these are, and when the room is open. That signature covers the text, and goes with it
-to the other side: the node knows that somebody talks, and can lose what they say, but not change it.
+Messages are kept only in memory, so a client that gets no reply resends. The state object defines the participants'
+keys and when the channel is open (`contracts.kernel.rooms`). Each message is delivered with its signature, so the
+node can drop messages but not change them.
 
-A side has a few texts, and the oldest make room for new ones. Rooms that are over, or that nobody has entered for a
-while, make room for others.
+Each participant's oldest messages are evicted at the limit. Closed or idle channels are evicted when space is
+needed.
 """
 
 from __future__ import annotations
@@ -27,28 +27,28 @@ from consilium.runtime.clock import NodeClock
 from consilium.runtime.threads import Bulkhead
 
 CLOCK_MS_MAX: Final = 60_000
-"""A call can be repeated for so long, by whoever saw it. Clients go by the network's time."""
+"""The allowed clock difference, which is also the replay window. Clients use the network's time."""
 WAIT_S: Final = 20.0
-"""So long somebody listens in one call."""
+"""The long-poll timeout."""
 TEXTS_MAX: Final = 64
 TEXTS_BYTES_MAX: Final = 40 * 1024
-"""Of each side, in a room."""
+"""The limit of stored message bytes per participant."""
 LISTENERS_MAX: Final = 4
-"""Of each side: a page that was closed listens on for a while."""
+"""The limit of concurrent polls per participant. A closed page's poll lingers for a while."""
 AGAIN_MS: Final = 1_500
-"""Whoever cannot wait here asks again after so long."""
+"""The retry delay for clients that cannot long-poll."""
 LIVELY_AGAIN_MS: Final = 250
 LIVELY_S: Final = 20.0
-"""The same while the two are about to connect: somebody said something within so many seconds."""
+"""For this many seconds after a message, clients use the shorter delay LIVELY_AGAIN_MS."""
 IDLE_S: Final = 600.0
-"""A room that nobody entered for so long makes room for another."""
+"""The idle time after which a channel may be evicted."""
 ROOMS: Final = "rooms"
-"""The threads that look into state for them."""
+"""The name of the thread pool for state checks."""
 
 
 @dataclass(slots=True)
 class _Side:
-    """What one side said, and who of it listens, by the events that end their waiting."""
+    """One participant's stored messages and waiting polls."""
 
     texts: deque[Said] = field(default_factory=deque)
     size: int = 0
@@ -70,7 +70,7 @@ class _Side:
 
 @dataclass(slots=True)
 class _Open:
-    """A room in memory. `entered_s` is when somebody was here last, `said_s` when somebody said something."""
+    """A channel in memory. `entered_s` is the time of the last request, and `said_s` that of the last message."""
 
     until_ms: int
     entered_s: float
@@ -83,8 +83,11 @@ class _Open:
 
 
 class RoomDesk:
-    """See the module. `own` is the institution that runs this node, `is_first` says whether this one of its nodes has
-    its rooms, and `kinds` are those that contracts name."""
+    """The signaling service.
+
+    `own` is this node's institution, and `is_first` is whether this node hosts that institution's channels. `kinds`
+    returns the contracts' channel types.
+    """
 
     def __init__(
         self,
@@ -129,7 +132,7 @@ class RoomDesk:
         room, side = await self._threads.run(self._entered, asked, HEAR, payload)
         here = self._open(asked.thing, room)
         own, other = here.sides[side], here.sides[1 - side]
-        # Another node keeps a place for a call that it passes on: nobody waits there.
+        # A relayed request occupies a slot at the forwarding node, so it must not long-poll.
         is_through = not asked.passed_on and not other.after(after_ms) and await _waited(own.listeners)
         found = other.after(after_ms)
         if found or is_through:
@@ -143,7 +146,7 @@ class RoomDesk:
         return await self._threads.run(self._relays.given, self._clock(), room.until_ms)
 
     def _open(self, thing: bytes, room: Room) -> _Open:
-        """The room in memory, where there is place for it. Raises Refused `rooms.full`."""
+        """Return the in-memory channel, creating it if there is space. Raises Refused `rooms.full`."""
         now_s = asyncio.get_running_loop().time()
         here = self._rooms.get(thing)
         if here is None:
@@ -166,10 +169,10 @@ class RoomDesk:
             del self._rooms[thing]
 
     def _entered(self, asked: Asked, method: str, payload: bytes) -> tuple[Room, int]:
-        """The room, and which side asks. Reads state, and blocks."""
+        """Verify a request, and return its channel and participant index. Blocks on disk I/O."""
         now_ms = self._clock()
         if self._clock.apart_ms(asked.time_ms) > CLOCK_MS_MAX:
-            raise Refused("rooms.wrong_time", f"said at {asked.time_ms} ms; it is {now_ms} ms")
+            raise Refused("rooms.wrong_time", f"sent at {asked.time_ms} ms; the time is {now_ms} ms")
         signed = call_digest(self._chain_id, method, asked.thing, asked.key, asked.time_ms, payload)
         if not verify(asked.key, signed, asked.signature):
             raise Refused("rooms.bad_signature", asked.key.hex())
@@ -197,9 +200,9 @@ class RoomDesk:
 
 
 async def _waited(listeners: deque[asyncio.Event]) -> bool:
-    """Whether nobody woke this listener for as long as one waits."""
+    """Wait for a message, and return whether the wait timed out."""
     if len(listeners) >= LISTENERS_MAX:
-        listeners.popleft().set()  # whoever came first has most likely gone
+        listeners.popleft().set()  # The oldest poll has most likely been abandoned.
     listener = asyncio.Event()
     listeners.append(listener)
     try:

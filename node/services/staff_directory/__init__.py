@@ -1,1 +1,1 @@
-"""What an institution calls those who work for it, and to whom it says so. No name reaches the chain."""
+"""The institution's staff directory and its access rules. Names never reach the chain."""

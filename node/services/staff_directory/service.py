@@ -1,9 +1,9 @@
-"""Says what the institution calls those who work for it, to patients whom that concerns.
+"""Tell patients the names of the staff who accessed their records.
 
-A stranger who asks for all ids that the chain has shall not come by a list of the staff. So a practitioner is named to
-somebody only where they acted on that person's records: asked to read them, consulted their accounting, broke the
-glass, wrote into them, or read what the institution itself recorded. All of it the patient sees anyway, by id. Nothing
-that a patient does alone, such as a consent for an id, opens a name. Whoever speaks for the patient is answered alike.
+To prevent enumeration of the staff, a practitioner's name is disclosed only if they acted on the patient's records:
+requested access, consulted the accounting, used break-glass access, wrote a record or made a local read. The
+patient already sees those actions by id. Nothing that a patient does alone, such as granting a consent to an id,
+reveals a name. A representative gets the same response.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from consilium.runtime.clock import NodeClock
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 
 CLOCK_MS_MAX: Final = 5 * 60 * 1000
-"""The clocks of whoever asks and of the node may be apart by so much."""
+"""The maximum clock difference between the requester and the node."""
 REMEMBERED_MAX: Final = 256
-"""Patients of whom is remembered who acted on their records."""
+"""The number of patients whose list of accessing staff is cached."""
 EVENTS_PER_PAGE: Final = 500
 EVENTS_PER_QUESTION_MAX: Final = 20_000
-"""Of one patient: what is behind them is found by the next question."""
+"""The limit of events scanned per patient and request. The next request continues from there."""
 LINES_PER_PAGE: Final = 64
 
 _ACTED: Final = frozenset(
@@ -46,11 +46,11 @@ _ACTED: Final = frozenset(
         writing.WITHOUT_REASON.name,
     }
 )
-"""Events whose subjects, beside the patient, are those who acted, and their institutions."""
+"""The events whose subjects, after the patient, are the actors and their institutions."""
 
 
 class Chain(Protocol):
-    """What is read of the chain's store."""
+    """The part of the chain store that this service reads."""
 
     @property
     def base(self) -> int: ...
@@ -63,7 +63,7 @@ class Chain(Protocol):
 
 @dataclass(slots=True)
 class _Acted:
-    """Who acted on a patient's records, as far as events and the log of own readings were read."""
+    """The identities that acted on a patient's records, with the scan positions in the events and the local read log."""
 
     after: Place
     lines: int = 0
@@ -71,8 +71,7 @@ class _Acted:
 
 
 class StaffDesk:
-    """See the module. `readings` is the log of the institution's own records. Methods block for disk: they run in a
-    thread."""
+    """The staff directory service. `readings` is the local read log. Methods block on disk I/O, so use a thread."""
 
     def __init__(
         self,
@@ -94,7 +93,7 @@ class StaffDesk:
         self._lock = threading.Lock()
 
     def names(self, asked: Question) -> SignedNames:
-        """What these practitioners are called. Raises Refused `staff.bad_question`, `identity.*`."""
+        """Return the signed names that the requester may see. Raises Refused `staff.bad_question`, `identity.*`."""
         state, institution = self._chain.state, self._wallet.identity
         digest = asked.digest(self._chain_id, institution)
         self._require_signed(asked, digest, state)
