@@ -234,7 +234,7 @@ class ChainStore:
         return None if raw is None else place_in(raw)
 
     def seen_since(self, time_ms: int) -> Iterator[SeenAt]:
-        """Yield the transaction ids of blocks after `time_ms`, newest first, to rebuild the replay window at startup."""
+        """Yield transaction ids from blocks after `time_ms`, newest first, to rebuild the replay window at startup."""
         for key, row in self._store.iterate(schema.SEEN, reverse=True):
             seen = seen_in(key, row)
             if seen.time_ms <= time_ms:

@@ -139,7 +139,7 @@ class MemorySnapshot(_MemoryReader):
     __slots__ = ()
 
     def close(self) -> None:
-        """Nothing to let go of."""
+        """Do nothing, because an in-memory snapshot holds no resources."""
 
     def __enter__(self) -> MemorySnapshot:
         return self

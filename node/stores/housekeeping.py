@@ -115,7 +115,7 @@ class Housekeeper:
 def measure(
     chain: ChainStore, store: KeyValue, data_dir: Path, keep_blocks: int, write_buffer_bytes: int = 0
 ) -> dict[str, Any]:
-    """Measure disk usage. The `chain` breakdown by kind is approximate, because it excludes LevelDB's write-ahead log."""
+    """Measure disk usage. The `chain` breakdown by kind is approximate: it excludes LevelDB's write-ahead log."""
     merging = Merging(data_dir / CHAIN_FOLDER, write_buffer_bytes)
     space = look([data_dir, *(data_dir / name for name in FOLDERS)], merging)
     return {

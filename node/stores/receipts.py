@@ -142,7 +142,7 @@ class ReceiptBuilder:
     def _receipt(
         self, statement: Statement, header: Header, to_height: int | None, since: int | None
     ) -> bytes:
-        """Encode a receipt whose top header is at `to_height`, by default the statement's own or a later trusted one."""
+        """Encode a receipt that ends at `to_height`, by default the statement's own or a later trusted one."""
         if to_height is None:
             to_height = header.height if since is None else max(header.height, since)
         top, extension = header, None

@@ -32,7 +32,7 @@ class Space(NamedTuple):
 
 
 class Merging(NamedTuple):
-    """The chain store's folder and `[storage] write_buffer_bytes`, which determine the space that a compaction needs."""
+    """The chain store's folder and `[storage] write_buffer_bytes`, which determine the space needed for compaction."""
 
     folder: Path
     write_buffer_bytes: int

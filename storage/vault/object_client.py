@@ -65,7 +65,7 @@ class ObjectClient:
     """An S3 client for other threads. Call `ask` in coroutines that `wait` runs. Construction makes no request."""
 
     def __init__(self, address: BucketAddress) -> None:
-        """Start the client. Raises Refused `vault.no_client` if aiobotocore is not installed, or `vault.unavailable`."""
+        """Start the client. Raises Refused `vault.no_client` if aiobotocore is missing, or `vault.unavailable`."""
         try:
             from aiobotocore.config import AioConfig
             from aiobotocore.session import get_session

@@ -91,7 +91,7 @@ class Directory:
             table.execute("INSERT INTO question VALUES (?, ?, ?, ?, ?, NULL)", row)
 
     def look(self, digest: bytes, locator: bytes) -> tuple[bytes, bytes] | None:
-        """Return the patient and encrypted id for a locator, and durably record the match in the request's log entry."""
+        """Return the patient and encrypted id for a locator, and durably add the match to the access log entry."""
         with self._open() as table:
             find = "SELECT patient, sealed FROM person WHERE locator = ?"
             found = table.execute(find, (locator,)).fetchone()

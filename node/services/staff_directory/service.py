@@ -63,7 +63,7 @@ class Chain(Protocol):
 
 @dataclass(slots=True)
 class _Acted:
-    """The identities that acted on a patient's records, with the scan positions in the events and the local read log."""
+    """The identities that acted on a patient's records, with the scan positions in the events and the read log."""
 
     after: Place
     lines: int = 0

@@ -133,5 +133,5 @@ def test_claims_are_answered_one_by_one_as_verify_does(good: list[bool]) -> None
 
 @pytest.mark.parametrize("size", [1, crypto.CLAIM_BYTES - 1, crypto.CLAIM_BYTES + 1])
 def test_what_is_no_whole_claim_is_not_answered(size: int) -> None:
-    with pytest.raises(ValueError, match="claims have 128 bytes each"):
+    with pytest.raises(ValueError, match="must be a multiple of 128 bytes"):
         crypto.verify_claims(bytes(size))

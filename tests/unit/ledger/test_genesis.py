@@ -130,7 +130,7 @@ def test_what_the_refusal_says() -> None:
             {"format": "consilium-genesis/2", "network": None},
             r"codec\.newer_version: the genesis file has version 2",
         ),
-        ({"more": 1}, "do not belong there"),
+        ({"more": 1}, "unexpected members"),
     ):
         with pytest.raises(Refused, match=words):
             genesis_from_json(as_file(document(**changes)))

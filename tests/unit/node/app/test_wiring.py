@@ -293,7 +293,7 @@ async def test_a_part_that_just_ends_is_a_fault_too(
         return None
 
     monkeypatch.setattr(wiring._Node, "_tick", end)
-    with pytest.raises(InvariantBroken, match="ended by itself"):
+    with pytest.raises(InvariantBroken, match="stopped unexpectedly"):
         await asyncio.wait_for(run_node(folder.config(), asyncio.Event()), 20)
 
 

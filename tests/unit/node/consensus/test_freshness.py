@@ -158,7 +158,7 @@ async def test_who_has_all_blocks_is_told_so_with_one_validator_away() -> None:
 async def test_who_lacks_a_block_is_stale_until_it_has_it() -> None:
     table = Table()
     table.grow(1, (1, 2, 3))
-    assert "up to 3, and a quorum of validators 4" in await refusal(table.asking[0])
+    assert "up to 3, but a quorum of validators has reached 4" in await refusal(table.asking[0])
     asked = asyncio.create_task(table.asking[0].confirm())
     await until(lambda: table.asking[0]._open)
     table.grow(1, (0,))
@@ -185,7 +185,7 @@ async def test_who_is_cut_off_is_stale_at_once_and_old_blocks_do_not_help() -> N
     table = Table()
     await table.asking[0].confirm()
     table.dead = {2, 3}
-    assert "2 of 4 validators answered, and 3 must" in await refusal(table.asking[0])
+    assert "2 of 4 validators answered, but 3 are required" in await refusal(table.asking[0])
     table.grow(2, (0,))
     assert "2 of 4 validators answered" in await refusal(table.asking[0])
 

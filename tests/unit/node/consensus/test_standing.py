@@ -33,7 +33,7 @@ def test_a_removed_node_says_so() -> None:
 def test_one_that_nobody_accepted_says_so() -> None:
     council = Council()
     found = of(council, NEW_NODE.key.public)
-    assert "no validator yet" in found.told
+    assert "not a validator yet" in found.told
     assert not found.is_removed
     assert of(council, NEW_NODE.key.public, validates=False).told == ""
 

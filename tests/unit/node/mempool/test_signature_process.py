@@ -56,5 +56,5 @@ def test_it_ends_without_a_word_where_nobody_hears_the_answer() -> None:
 
 @pytest.mark.parametrize("count", [0, CLAIMS_MAX + 1])
 def test_what_is_no_question_is_refused(count: int) -> None:
-    with pytest.raises(ValueError, match="are asked at once"):
+    with pytest.raises(ValueError, match="a request must have 1 to"):
         answers(count.to_bytes(COUNT_BYTES, "big") + GOOD * count)

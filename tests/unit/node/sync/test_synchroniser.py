@@ -681,7 +681,7 @@ async def test_what_comes_late_is_one_answer_and_no_fault(four: ChainHarness) ->
         network.sync.offer(peer, raw)
         for _ in range(synchroniser.ECHOES_MAX):
             network.sync.offer(peer, b"not read")
-        with pytest.raises(PeerFault, match="nobody asked for"):
+        with pytest.raises(PeerFault, match="unsolicited blocks"):
             network.sync.offer(peer, raw)
         await until(lambda: network.height == 2)
     assert network.faults == []
@@ -697,7 +697,7 @@ async def test_as_many_answers_may_come_late_as_there_were_requests(four: ChainH
         await until(lambda: not network.sync._asked)
         for _ in range(3 + synchroniser.ECHOES_MAX):
             network.sync.offer(peer, encoded())
-        with pytest.raises(PeerFault, match="nobody asked for"):
+        with pytest.raises(PeerFault, match="unsolicited blocks"):
             network.sync.offer(peer, encoded())
 
 

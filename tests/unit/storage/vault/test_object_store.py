@@ -216,7 +216,7 @@ def test_an_empty_page_is_not_the_end_of_a_list() -> None:
 def test_a_list_that_goes_nowhere_ends() -> None:
     with world(ends_lists=False) as at:
         at.bucket.put({"0": b""})
-        assert "not where" in refusal(lambda: list(at.bucket.names()))
+        assert "no continuation marker" in refusal(lambda: list(at.bucket.names()))
 
 
 # ---- uploads in parts
