@@ -134,7 +134,10 @@ def test_a_proposal_again_is_never_asked_for_its_time() -> None:
 def test_a_fresh_proposal_must_be_in_the_primarys_own_name() -> None:
     free = justification(1, {0: None, 1: None, 2: None}, None)
     borrowed = sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, free)
-    assert objection(borrowed, CONTEXT, TIME_MS, CONFIG) == "its new proposal names another validator as proposer"
+    assert (
+        objection(borrowed, CONTEXT, TIME_MS, CONFIG)
+        == "its new proposal names another validator as proposer"
+    )
     own = make_block(CONTEXT, [BATCH], TIME_MS + 5, KEYS[1].public)
     assert objection(sign_pre_prepare(KEYS[1], CHAIN, 1, own, free), CONTEXT, TIME_MS, CONFIG) is None
 
