@@ -1,13 +1,13 @@
-"""Data on terms: a function for each operation, and what goes with it: visas, money, and whom a delivery has.
+"""Client functions for data sharing: offers, visa attestations, orders, deliveries and payment.
 
-    known = await client.offer(hospital, forms.read_offer(raw), until_ms)            # data with terms
+    known = await client.offer(hospital, documents.read_offer(raw), until_ms)
     word = await client.vouch(hospital, known.id, university, request.met(named), until_ms)
-    placed = await client.order(university, known.id, request.asked, word)           # decided; the money waits
-    parcel = await client.deliver(hospital, placed.id, rows)                         # who withdrew is not in it
+    placed = await client.order(university, known.id, request.asked, word)  # holds the price in escrow
+    parcel = await client.deliver(hospital, placed.id, rows)                # checks each patient's consent
     table = await client.accept(university, placed.id, parcel.sealed)
-    earned = await client.earn(hospital, placed.id)                                  # paid, with the patients' share
+    earned = await client.earn(hospital, placed.id)                         # pays provider and patients
 
-What the ledger would refuse is found before anything is sent: a refused transaction stands in the chain for good.
+Every operation is dry-run before it is sent, because a rejected transaction stays in the chain permanently.
 """
 
 from __future__ import annotations
@@ -61,11 +61,11 @@ from consilium.formats import money
 from consilium.ledger.api import codec
 
 DOCUMENT: Final = "datasets.offer"
-"""All that an institution says of its offers stands under this name."""
+"""The document name under which an institution publishes all its offer descriptions."""
 JSON: Final[MediaType] = "application/json"
 PROGRAMME: Final = "Patients' share"
 VOUCHERS_MAX: Final = 200
-"""In one transaction."""
+"""The maximum number of vouchers in one transaction."""
 VOUCHER_MS: Final = 366 * DAY_MS
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
@@ -73,7 +73,7 @@ _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """An order, as the ledger has decided about it: `open`, or `asked` where a person decides."""
+    """A placed order. Its state is `open`, or `asked` if it needs manual review."""
 
     id: bytes
     order: Ordered
@@ -81,8 +81,10 @@ class Placed:
 
 @dataclass(frozen=True, slots=True)
 class Parcel:
-    """What a buyer gets: a sealed table. `left_out` are those who do not let their data be used, with the ledger's
-    basis."""
+    """An encrypted table for the buyer.
+
+    `left_out` maps each excluded patient to the ledger's reason for denying access.
+    """
 
     sealed: bytes
     content: bytes
@@ -92,18 +94,18 @@ class Parcel:
 
 @dataclass(frozen=True, slots=True)
 class Earned:
-    """What an order brought, in minor units: to the institution, and to each person as a voucher, by its code."""
+    """The proceeds of an order: the provider's part and each voucher's value in minor units, and the voucher codes."""
 
     own: int
     each: int
     vouchers: Sequence[str]
 
 
-# --- what institutions offer ------------------------------------------------------------------------------------------
+# --- offers -----------------------------------------------------------------------------------------------------------
 
 
 async def place(session: Session, lines: Sequence[contract.Placed]) -> list[Committed]:
-    """Tell the ledger which diseases are narrower than others, as far as the institution's terms need it."""
+    """Load into the ledger the part of a disease hierarchy that the institution's terms need."""
     done = []
     for start in range(0, len(lines), contract.PLACED_MAX):
         part = list(lines[start : start + contract.PLACED_MAX])
@@ -121,11 +123,13 @@ async def offer(
     checkers: Sequence[bytes] = (),
     content: bytes | None = None,
 ) -> Known:
-    """Offer data with terms; with the id of an offer that stands, say other terms or another price.
+    """Create an offer, or update the terms or price of an existing one.
 
-    `document` is what `publish` returned, for several offers that say the same, or that are made at the same time.
-    `checkers` are the institutions whose word on researchers counts, if not the session's own. `content` is the table
-    that is offered, if it is there already: what others made and sold is refused.
+    Args:
+        identifier: The id of the offer to update.
+        document: A digest from `publish`, for offers that share a description or are created concurrently.
+        checkers: The institutions that may attest to researchers' visas. Defaults to the caller.
+        content: The table on offer, if it already exists. Data bought from another institution is rejected.
     """
     made, currency, price = identifier or new_id(), None, 0
     units, code = money.with_currency(described.price)
@@ -157,8 +161,7 @@ async def offer(
 
 
 async def publish(session: Session, described: Described) -> bytes:
-    """Say for everybody what is offered. Returns the document's digest (32 bytes); where the newest says the same, that
-    one serves again."""
+    """Publish an offer's description and return its 32-byte digest. Reuse the latest version if it is identical."""
     content, found = described.document, await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
     if found and found[0].digest == published.document_digest(
@@ -166,7 +169,7 @@ async def publish(session: Session, described: Described) -> bytes:
     ):
         return found[0].digest
     digest, done = await documents.publish(session, content, DOCUMENT, version + 1, JSON)
-    await session.rpc.wait(done.id, certified=True)  # the offer names it
+    await session.rpc.wait(done.id, certified=True)  # the offer refers to this document
     return digest
 
 
@@ -178,15 +181,18 @@ async def vouch(
     until_ms: int,
     order: bytes | None = None,
 ) -> Word:
-    """Say, as an institution that looked at a researcher's visas, which conditions are met, for one order of a buyer;
-    with an order's id, for that one anew. Nothing is sent: the buyer hands it in."""
+    """Sign an attestation that a researcher's visas meet the given conditions, for one order by one buyer.
+
+    Pass `order` to renew the attestation of an existing order. Nothing is sent to the ledger: the buyer submits the
+    result.
+    """
     key = session.wallet.signing
     said = Word(order or new_id(), session.identity, key.public, sorted(met), until_ms, bytes(64))
     signature = key.sign(contract.word_digest(session.chain_id, offered, buyer, said))
     return msgspec.structs.replace(said, signature=signature)
 
 
-# --- what others order ------------------------------------------------------------------------------------------------
+# --- orders -----------------------------------------------------------------------------------------------------------
 
 
 async def judge(
@@ -197,8 +203,10 @@ async def judge(
     *,
     state: CertifiedState | None = None,
 ) -> Answer:
-    """What the terms of an offer say to a request, by the ledger's own rules, before anybody orders. Who has many
-    questions at one moment gives the same `state` to all: what they have in common is read once."""
+    """Evaluate a request against an offer's terms with the contract's own logic, without ordering.
+
+    To evaluate many requests, pass the same `state` to each call so that shared entries are read once.
+    """
     return await (state or CertifiedState(session.rpc)).judge(
         lambda now: contract.answer_of(now, known.offered, asked, list(met))
     )
@@ -213,10 +221,13 @@ async def order(
     price: int | None = None,
     deliveries: int = 1,
 ) -> Placed:
-    """Order data. The money waits until they are accepted, or the order's time is over. The same order again, by the
-    same word, is the one that there is. `price` is what the buyer read, in minor units, if not what the offer says now.
+    """Order a dataset and hold its price in escrow until the delivery is accepted or the order expires.
 
-    Raises Refused `datasets.forbidden` with the code that forbids it, `datasets.*`, `accounts.*`.
+    Idempotent: the same attestation returns the existing order. `price` is the price that the buyer saw, in minor
+    units, and defaults to the current price.
+
+    Raises:
+        Refused: `datasets.forbidden` with the code that forbids the use, other `datasets.*` codes, or `accounts.*`.
     """
     there = await session.state(contract.ORDERS, word.order)
     if there is not None and there.buyer == session.identity:
@@ -237,7 +248,7 @@ async def order(
 
 
 async def decide(session: Session, identifier: bytes, allow: bool) -> Committed:
-    """Say yes or no where a person decides. With a no the buyer has the money back at once."""
+    """Approve or reject an order that needs manual review. A rejection refunds the buyer immediately."""
     body = contract.Decide(identifier, allow)
     await _rehearse(session, "datasets.decide", body)
     acts: list[Act] = [partial(_hand_in, name="datasets.decide", body=body)]
@@ -248,20 +259,24 @@ async def decide(session: Session, identifier: bytes, allow: bool) -> Committed:
 
 
 async def renew(session: Session, word: Word) -> Committed:
-    """Hand in a new word for an order, in the place of one that ends."""
+    """Replace an order's expiring visa attestation with a new one."""
     return await _submit(session, "datasets.renew", contract.Renew(word))
 
 
 async def take_back(session: Session, identifier: bytes) -> int:
-    """Have the money of an order back that has ended. Returns how much, in minor units. Raises Refused
-    `accounts.hold_stands` before its end, `datasets.not_paid` where nothing waits any more."""
+    """Claim the refund for an expired order and return the amount in minor units.
+
+    Raises:
+        Refused: `accounts.hold_stands` if the order has not expired, or `datasets.not_paid` if nothing is left in
+            escrow.
+    """
     back = await _give_back(session, identifier)
     if not back:
-        raise contract.NOT_PAID("nothing waits for it any more")
+        raise contract.NOT_PAID("no money is left in escrow for this order")
     return back
 
 
-# --- what is delivered ------------------------------------------------------------------------------------------------
+# --- deliveries -------------------------------------------------------------------------------------------------------
 
 
 async def deliver(
@@ -273,29 +288,34 @@ async def deliver(
     whole: bool = False,
     keep: Callable[[bytes], None] = lambda sealed: None,
 ) -> Parcel:
-    """Deliver the data of these patients. The ledger is asked for each whether they may be used, now.
+    """Deliver these patients' data after checking each patient's current consent on the ledger.
 
-    Raises Refused `datasets.withdrawn` where somebody's may not, unless they are to be left out; `datasets.bad_data`
-    where a field was not offered, or is missing; `datasets.too_few`. `whole` is as for `research.kept_out`.
-    `keep` is given what the buyer gets before the ledger hears of it: nobody can make the very same again.
+    Args:
+        leave_out: Exclude patients who do not permit the use, instead of failing.
+        whole: As for `research.kept_out`.
+        keep: Called with the encrypted file before the delivery is recorded, because the file cannot be reproduced.
+
+    Raises:
+        Refused: `datasets.withdrawn` if a patient does not permit the use, `datasets.bad_data` if a field is
+            missing or was not offered, or `datasets.too_few`.
     """
     known = await look_order(session, identifier)
     fields = (await leaflet(session, known.offer)).fields
     rows = delivery.as_offered(rows, fields)
     delivery.require_fields(rows, fields)
     patients = list(dict.fromkeys(row.patient for row in rows))
-    # What would be refused anyhow is refused before anybody is asked for: each of them reads of it.
+    # Dry-run the delivery before checking consent, because each check appears in the patient's access log.
     everybody = contract.Deliver(identifier, len(patients), delivery.content_of(new_id()))
     await _rehearse(session, "datasets.deliver", everybody)
     out = await research.kept_out(session, patients, by_objection=known.offer.by_objection, whole=whole)
     if out and not leave_out:
         raise WITHDRAWN(", ".join(f"{one.hex()} ({basis})" for one, basis in out.items()))
     if len(out) == len(patients):
-        raise contract.TOO_FEW("nobody is left")
+        raise contract.TOO_FEW("every patient was excluded")
     table = delivery.made([row for row in rows if row.patient not in out], fields)
     sealed = delivery.seal(table, (await session.identity_of(known.buyer)).encryption_key)
     body = contract.Deliver(identifier, len(patients) - len(out), delivery.content_of(table))
-    await _rehearse(session, "datasets.deliver", body)  # no file is kept of what may not be delivered
+    await _rehearse(session, "datasets.deliver", body)  # do not save a file that cannot be delivered
     keep(sealed)
     await _hand_in(session, "datasets.deliver", body)
     return Parcel(sealed, body.content, body.people, out)
@@ -304,10 +324,13 @@ async def deliver(
 async def accept(
     session: Session, identifier: bytes, sealed: bytes, *, keep: Callable[[bytes], None] = lambda table: None
 ) -> bytes:
-    """Open what was delivered, and accept it if it is the very file. Returns the table; `keep` is given it before the
-    ledger hears of it.
+    """Decrypt a delivery, accept it if it matches the recorded digest, and return the table.
 
-    Raises Refused `datasets.not_seen`, `datasets.other_content`, `datasets.bad_data` where it is not what was offered.
+    `keep` is called with the table before the acceptance is submitted.
+
+    Raises:
+        Refused: `datasets.not_seen`, `datasets.other_content`, or `datasets.bad_data` if the table does not match
+            the offer.
     """
     table = delivery.opened(sealed, session.wallet.encryption)
     known = await look_order(session, identifier)
@@ -320,18 +343,18 @@ async def accept(
 
 
 async def dispute(session: Session, identifier: bytes) -> Committed:
-    """Say that what arrived is not what was delivered or offered: nobody is paid until it is right."""
+    """Dispute a delivery that does not match the record or the offer. Payment is withheld until it is corrected."""
     return await _submit(session, "datasets.dispute", contract.Dispute(identifier))
 
 
 async def earn(
     session: Session, identifier: bytes, *, keep: Callable[[Sequence[str]], None] = lambda codes: None
 ) -> Earned:
-    """Have the money of an order, once all of it was accepted, or the buyer said nothing for days; and make vouchers of
-    the patients' share. Hand them out in any order: nothing ties one to a record.
+    """Collect payment for an order and issue the patients' share as vouchers that are not linked to any record.
 
-    It is one transaction, as far as VOUCHERS_MAX persons go. `keep` is given the vouchers' codes before they are sent:
-    who loses them has lost the money until they are over.
+    The buyer must have accepted every delivery or let the dispute period pass. Up to VOUCHERS_MAX patients are paid
+    in the same transaction. `keep` is called with the voucher codes before they are submitted: if they are lost,
+    the money is locked until the vouchers expire.
     """
     known, body = await look_order(session, identifier), contract.Earn(identifier)
     await _rehearse(session, "datasets.earn", body)
@@ -345,7 +368,7 @@ async def earn(
         await as_one(session, *acts)
         return Earned(offer.price - offer.share, 0, ())
     until_ms = await session.tip_ms() + VOUCHER_MS
-    until_ms -= until_ms % DAY_MS  # an exact end would tie together what was made in one go
+    until_ms -= until_ms % DAY_MS  # an exact expiry time would link vouchers of the same batch
     give = partial(
         plugins.offered("vouchers"),
         currency=offer.currency,
@@ -361,11 +384,11 @@ async def earn(
 
 
 async def rate(session: Session, offered: bytes, stars: int) -> Committed:
-    """Say what data are worth that were delivered to the session's institution, from 1 to 5."""
+    """Rate a dataset that the session's institution received, from 1 to 5."""
     return await _submit(session, "datasets.rate", contract.Rate(offered, stars))
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 async def _hand_in(session: Session, name: str, body: codec.Wire) -> Committed:
@@ -380,13 +403,16 @@ async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
 async def _rehearse(
     session: Session, name: str, body: codec.Wire, known: Mapping[bytes, bytes | None] | None = None
 ) -> None:
-    """Whether the ledger would take it now. `known` is what acts before it will have changed."""
+    """Dry-run an operation against the current state.
+
+    `known` holds the changes that preceding operations will make.
+    """
     state = CertifiedState(session.rpc, known)
     await rehearse(session, _RULES, [registry.operation(name, body)], state, await session.tip_ms())
 
 
 def _as_if_waiting(session: Session, currency: bytes, waits: Sequence[Waits]) -> dict[bytes, bytes | None]:
-    """State as it is once the money waits, which is set aside in the same transaction."""
+    """Return the state entries that will exist once the same transaction has placed the money in escrow."""
     known: dict[bytes, bytes | None] = {}
     for one in waits:
         about = pledge(currency, one.to, one.amount, one.fact, one.subject, one.until_ms)
@@ -395,9 +421,9 @@ def _as_if_waiting(session: Session, currency: bytes, waits: Sequence[Waits]) ->
 
 
 async def _collect(session: Session, subject: bytes, programme: bytes | None) -> None:
-    """The act before it makes the fact."""
+    """Collect escrowed money. The preceding operation creates the fact that releases it."""
     if not await plugins.offered("collect")(session, subject, is_seen=False, programme=programme):
-        raise contract.NOT_PAID("its money is gone: the order is over")
+        raise contract.NOT_PAID("the order has expired and its money is no longer in escrow")
 
 
 async def _give_back(session: Session, identifier: bytes) -> int:

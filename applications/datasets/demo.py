@@ -1,4 +1,4 @@
-"""`consilium demo datasets`: terms that decide, a person who withdraws, and a price that patients share."""
+"""`consilium demo datasets`: terms of use, a withdrawal of consent, and revenue shared with patients."""
 
 from __future__ import annotations
 
@@ -37,34 +37,36 @@ WANTED: Final = {
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo, printing each step after it has happened."""
     teller = stage.teller
     hospital, university, _, bank = stage.sessions
     await _fund(bank, university)
     patients = {name: await demo_actors.patient(hospital, name) for name in PATIENTS}
     permitted = {name: await _permit(one, hospital) for name, one in patients.items()}
 
-    teller.heading("Data have terms, and every node reads them")
+    teller.heading("Every node enforces a dataset's terms of use")
     known = await client.offer(hospital, documents.offer_of(OFFERED), await hospital.tip_ms() + MONTH_MS)
     teller.tell(
-        f"{INSTITUTIONS[HOSPITAL]} offers data of four invented patients, who permitted research: for health research "
-        f"that is not commercial, at 1,000 euros. {INSTITUTIONS[UNIVERSITY]} asks in three ways:"
+        f"{INSTITUTIONS[HOSPITAL]} offers the data of four fictional patients who consented to research. The "
+        "terms allow non-commercial health research, and the price is 1,000 euros. "
+        f"{INSTITUTIONS[UNIVERSITY]} checks three requests:"
     )
     for told, change in (
         ("Where did these families come from?", {"purpose": "ancestry"}),
-        ("Does melanoma go with crime?", {"topics": ["crime"]}),
-        ("What helps against melanoma?", {}),
+        ("Is melanoma associated with crime?", {"topics": ["crime"]}),
+        ("Which treatments work for melanoma?", {}),
     ):
         answer = await client.judge(university, known, _asked(change))
         teller.row(told)
         teller.answer(str(answer), answer.verdict == "yes")
 
-    teller.heading("The money waits, and somebody withdraws")
+    teller.heading("The price is held in escrow, and a patient withdraws consent")
     order = await _order(hospital, university, known)
     await consent.revoke(patients[SECOND_PATIENT], permitted[SECOND_PATIENT])
     teller.tell(
-        f"{INSTITUTIONS[UNIVERSITY]} orders. Its money is set aside. Before anything is delivered, "
-        f"{SECOND_PATIENT} takes his consent back. He tells nobody else. The hospital prepares the data, with his:"
+        f"{INSTITUTIONS[UNIVERSITY]} orders, and its payment is held in escrow. Before delivery, "
+        f"{SECOND_PATIENT} withdraws his consent without telling the hospital. The hospital tries to deliver "
+        "a file that includes his data:"
     )
     rows = [
         Row(one.identity, {"diagnosis": "melanoma", "age": str(40 + place)})
@@ -73,7 +75,7 @@ async def tell(stage: Stage) -> None:
     await stage.refused(client.deliver(hospital, order, rows), "datasets")
     parcel = await client.deliver(hospital, order, rows, leave_out=True)
     table = await client.accept(university, order, parcel.sealed)
-    teller.answer(f"{parcel.people} persons are delivered, without names", True)
+    teller.answer(f"The data of {parcel.people} patients is delivered under pseudonyms", True)
     for line in table.decode().splitlines()[:2]:
         teller.row(line)
 
@@ -82,8 +84,8 @@ async def tell(stage: Stage) -> None:
     currency = known.offered.offer.currency
     own, each = [await queries.written(hospital, currency, units) for units in (earned.own, earned.each)]
     teller.tell(
-        f"The university has the data, so the hospital has {own}. The rest became {len(earned.vouchers)} vouchers of "
-        f"{each}, handed out in any order. Nobody can tell whose is whose:"
+        f"The university has accepted the data, so the hospital receives {own}. The rest is paid as "
+        f"{len(earned.vouchers)} vouchers of {each}, which cannot be linked to individual patients:"
     )
     for code in earned.vouchers:
         teller.row(code)
@@ -106,7 +108,7 @@ def _asked(change: dict[str, Any]) -> Asked:
 
 
 async def _order(hospital: Session, university: Session, known: Known) -> bytes:
-    """The hospital has looked at the researcher's visas, and says so."""
+    """Attest to the researcher's visas as the hospital, place the order as the university, and return its id."""
     until_ms = await hospital.tip_ms() + MONTH_MS
     word = await client.vouch(hospital, known.id, university.identity, [], until_ms)
     return (await client.order(university, known.id, _asked({}), word)).id

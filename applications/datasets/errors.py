@@ -1,4 +1,4 @@
-"""What clients of data on terms refuse beside the contract: files that cannot be read, and people who withdrew."""
+"""Client-side errors of the data sharing application, such as unreadable files and withdrawn consent."""
 
 from __future__ import annotations
 
@@ -8,51 +8,53 @@ from consilium.contracts.api import Refusal, declared
 
 BAD_DATA: Final = Refusal(
     "datasets.bad_data",
-    "The data are no table with a column of patients, or do not have the fields that were offered.",
-    "Give a CSV file whose column `patient` has the patients' ids on the ledger, and the offer's fields beside it.",
+    "The data is not a table with a patient column, or its fields do not match the offer.",
+    "Provide a CSV file with the offer's fields and a `patient` column of ledger ids.",
 )
 BAD_KEYS: Final = Refusal(
     "datasets.bad_keys",
-    "The file does not say whose visas count: it lacks an issuer, or a public key that is good enough.",
-    'Write `{"issuers": [{"issuer": "https://…", "keys": […]}]}`, with the keys as the issuer publishes them (a JWK '
-    'set). An RSA key has 2048 bits. Only where a shorter one must do, write `"short_keys": true`.',
+    "The file of trusted visa issuers lacks an issuer or a sufficiently strong public key.",
+    'Write `{"issuers": [{"issuer": "https://…", "keys": […]}]}`, with the keys as the issuer publishes '
+    "them (a JWK set). RSA keys need at least 2048 bits. If you must accept a shorter key, add "
+    '`"short_keys": true`.',
 )
 BAD_OFFER: Final = Refusal(
     "datasets.bad_offer",
-    "The file does not say what is offered, on which terms.",
-    "The message names what is missing or cannot be read. The README of data on terms has an example.",
+    "The file is not a valid description of a dataset and its terms of use.",
+    "Correct the field that the message names. The data sharing README has an example.",
 )
 BAD_PASSPORT: Final = Refusal(
     "datasets.bad_passport",
-    "The file has no visas.",
-    "Give a GA4GH passport: the answer of its broker, with `ga4gh_passport_v1`, or the visas themselves, one a line.",
+    "The file contains no GA4GH visas.",
+    "Provide a GA4GH passport: either the broker's response with `ga4gh_passport_v1`, or the visas, one per "
+    "line.",
 )
 BAD_REQUEST: Final = Refusal(
     "datasets.bad_request",
-    "The file does not say for what the data are wanted, in words that terms can be held against.",
-    "Give a `purpose`: disease (with its code), health, ancestry, methods, other (any other research) or care. "
-    "The README of data on terms has an example.",
+    "The file does not state the intended use of the data in a form that can be checked against the terms.",
+    "Set `purpose` to disease (with its code), health, ancestry, methods, other (any other research) or "
+    "care. The data sharing README has an example.",
 )
 BAD_ONTOLOGY: Final = Refusal(
     "datasets.bad_ontology",
-    "The file has no diseases with what they belong to.",
-    "Give Mondo as its makers publish it (OBO), or a table with the columns id, parent and label.",
+    "The file does not contain a disease hierarchy.",
+    "Provide the Mondo ontology in OBO format, or a table with the columns id, parent and label.",
 )
 NOT_MET: Final = Refusal(
     "datasets.not_met",
-    "No visa of this researcher counts for this offer, as far as it is asked for.",
-    "The message says of each visa why. Researchers get new ones where they got these; which issuers count, the "
-    "institution's file of issuers says.",
+    "The researcher has no valid visas that meet this offer's requirements.",
+    "The message gives the reason for each visa. The researcher can request new visas from their issuer. "
+    "The institution's issuers file lists the trusted issuers.",
 )
 NOT_SEEN: Final = Refusal(
     "datasets.not_seen",
-    "The file was not sealed to this institution, or was changed on the way.",
-    "Ask the institution that delivered for it once more.",
+    "The file was not encrypted for this institution, or was altered in transit.",
+    "Ask the provider to send the file again.",
 )
 WITHDRAWN: Final = Refusal(
     "datasets.withdrawn",
-    "Somebody in these data does not allow research with them, or not any more.",
-    "The message names them. `consilium datasets deliver --leave-out` delivers the others.",
+    "A patient in this dataset has not consented to research use, or has withdrawn consent.",
+    "The message lists these patients. Use `consilium datasets deliver --leave-out` to exclude them.",
 )
 
 REFUSALS: Final = declared(

@@ -1,7 +1,8 @@
-"""A function for each operation of devices; and what the ledger says of gateways, plans and looks.
+"""Client functions for the devices contract: operations, and queries for gateways, plans and alerts.
 
-`gateway` does all of it by itself, from a book. What the ledger would refuse is found before anything is sent: a
-refused transaction stands in the chain for good."""
+The device gateway calls these automatically. Plan and alert operations are dry-run before they are sent, because a
+rejected transaction stays in the chain permanently.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +32,7 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 
 class KnownGateway(NamedTuple):
-    """A gateway, what it has anchored, and whether it may anchor more."""
+    """A gateway's id, its anchoring state and whether it is revoked."""
 
     id: bytes
     anchored: Gateway
@@ -42,28 +43,30 @@ class KnownGateway(NamedTuple):
 
 
 async def enrol(session: Session, gateway: Wallet) -> bytes:
-    """Let a gateway anchor for this institution, with a key of its own. Returns its id. Whoever suspends it (`revoke`)
-    ends that from the next block on."""
+    """Authorise a gateway to anchor for this institution with its own key, and return its id.
+
+    `revoke` ends the authorisation from the next block.
+    """
     return await records.enrol(session, "application", gateway)
 
 
 async def revoke(session: Session, gateway: bytes) -> Committed:
-    """End what a gateway may do, as the institution that enrolled it."""
+    """Suspend a gateway that this institution enrolled."""
     return await session.act("identity.suspend", identity.Suspend(gateway), certified=True)
 
 
 async def anchor(session: Session, minutes: Anchor) -> Committed:
-    """Anchor what a gateway took in."""
+    """Submit the Merkle root of the data that a gateway received in a range of minutes."""
     return await session.act("devices.anchor", minutes)
 
 
 async def anchored(session: Session, gateway: bytes) -> Gateway | None:
-    """What a gateway has anchored; None where that is nothing."""
+    """Return a gateway's anchoring state, or None if it has never anchored."""
     return await session.state(contract.GATEWAYS, gateway)
 
 
 async def gateways(session: Session, institution: bytes) -> list[KnownGateway]:
-    """All gateways of an institution that have anchored, the first one first."""
+    """Return an institution's gateways in the order in which they first anchored."""
     found = []
     async for item in events_of(session.rpc, (contract.BEGAN.name,), institution):
         gateway = item.event.subjects[-1]
@@ -74,44 +77,46 @@ async def gateways(session: Session, institution: bytes) -> list[KnownGateway]:
     return found
 
 
-# --- plans and looks ------------------------------------------------------------------------------------------------
+# --- plans and alerts -------------------------------------------------------------------------------------------------
 
 
 async def plan(
     session: Session, plan: bytes, rules: bytes, responders: Sequence[bytes], minutes: int
 ) -> Committed:
-    """Say who is asked in which order when something needs a look, and how long each has. Without responders the plan
-    ends. `rules` is `contract.rules_digest`."""
+    """Record a monitoring plan: its responders in escalation order and the minutes that each one has.
+
+    An empty list of responders ends the plan. `rules` is the result of `contract.rules_digest`.
+    """
     return await _act(session, "devices.plan", contract.Plan(plan, rules, list(responders), minutes))
 
 
 async def flag(session: Session, look: bytes, plan: bytes) -> Committed:
-    """Say that something needs a look. Nobody is promised to be woken by it."""
+    """Raise an alert under a plan. This does not guarantee that a responder is notified."""
     return await _act(session, "devices.flag", contract.Flag(look, plan))
 
 
 async def answer(session: Session, look: bytes) -> Committed:
-    """Look at it now, as a responder whose turn has come."""
+    """Acknowledge an alert as a responder whose turn has come."""
     return await _act(session, "devices.answer", contract.Answer(look))
 
 
 async def close(session: Session, look: bytes) -> Committed:
-    """Say that nobody needs to look at it any more."""
+    """Close an alert."""
     return await _act(session, "devices.close", contract.Close(look))
 
 
 async def plan_of(session: Session, plan: bytes) -> StandingPlan | None:
-    """What the ledger says of a plan."""
+    """Return a plan's ledger entry, or None if it does not exist."""
     return await session.state(contract.PLANS, plan)
 
 
 async def looks(session: Session, looks: Sequence[bytes]) -> list[Look | None]:
-    """What the ledger says of some looks; None where one is closed, or was never flagged."""
+    """Return each alert's ledger entry, or None if the alert is closed or was never raised."""
     return await session.states(contract.LOOKS, looks)
 
 
 async def closing(session: Session, look: bytes) -> contract.Looked | None:
-    """Who has looked, and who closed it; None where it is not closed."""
+    """Return who acknowledged and closed an alert, or None if it is not closed."""
     async for item in events_of(session.rpc, (contract.CLOSED.name,), look):
         return codec.decode(item.event.data, contract.Looked, 1_024)
     return None

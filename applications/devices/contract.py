@@ -1,16 +1,15 @@
-"""Devices at home, as far as everybody must be able to rely on it: that nothing of what they sent was changed or left
-out later, and who looked when something needed a look.
+"""Home devices: tamper evidence for device readings, and a record of who responded to each alert.
 
-A *gateway* takes in what devices send. Once a minute it anchors a root over all of that: readings, clocks, who had
-which device from when until when. Minutes follow each other in a list of their own (`ledger.merkle`), whose newest
-root stands in state: so one that is missing shows, and whatever came in can be proved against it for ever, by itself.
-A gateway sends each minute, whether anybody measured or not, and the root says nothing of how much or whose.
+A *gateway* receives device data. Every minute it anchors a Merkle root over the readings, clock comparisons and
+device assignments that it received. These roots form a second tree (`ledger.merkle`) whose latest root is in state,
+so a missing minute is detectable and any single entry can be proved later. A gateway anchors every minute, even
+without readings, and a root reveals neither the number of readings nor the patients.
 
-A *plan* says who is asked in which order when something needs a look, and for how long each. It stands before anything
-is flagged by it. Contracts have no timers: whose turn it is follows from block time, whenever somebody asks. Nobody is
-woken by any of this, and nobody is promised to be.
+A *plan* lists the responders for an alert (`Look`) in escalation order, with the time that each has. It must exist
+before it can raise an alert. Contracts have no timers, so the current responder is computed from block time on
+demand. The contract does not notify responders and makes no guarantee that they are reached.
 
-No patient is here, no device, and nothing that stands for one.
+The contract stores no patient or device identifiers and no pseudonyms for them.
 """
 
 from __future__ import annotations
@@ -38,25 +37,27 @@ from consilium.ledger.api import Digest, OperationContext, StateReader, Tag, cod
 MINUTE_MS: Final = 60_000
 MINUTE_MAX: Final = codec.UINT_MAX // MINUTE_MS
 RESPONDERS_MAX: Final = 6
-"""An event names eight subjects: the look, the institution, and who is asked."""
+"""An event has at most eight subjects: the alert, the institution and the responders."""
 TURN_MINUTES_MAX: Final = 7 * 24 * 60
 
 MINUTES: Final = fields.Why(
-    "which minutes a gateway took in: one that is missing must be seen. It anchors each, also where nobody measured"
+    "the minutes that a gateway covered, so that a missing one is visible; it anchors even minutes without "
+    "readings"
 )
 ROOT: Final = fields.Why(
-    "the root of a salted tree: it fixes what came in, and says nothing of how much or whose"
+    "the root of a salted tree, which commits to the received data without revealing its amount or the "
+    "patients"
 )
 RULES: Final = fields.Why(
-    "a tagged hash of a salted text: what needs a look is fixed before, and nobody reads it here"
+    "a tagged hash of the salted alert rules, which commits to them in advance without revealing them"
 )
 ASKED: Final = fields.Why(
-    "who is asked, in this order: whose turn it is must be known. Staff act under their own ids"
+    "the responders in escalation order, needed to determine whose turn it is; staff act under their own ids"
 )
-TURN: Final = fields.Why("how long each has: whose turn it is follows from it, on every node alike")
+TURN: Final = fields.Why("the time that each responder has, from which every node computes whose turn it is")
 
 Minute = Annotated[int, msgspec.Meta(ge=0, le=MINUTE_MAX), MINUTES]
-"""Counted since 1970."""
+"""Minutes since 1970."""
 Responders = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=RESPONDERS_MAX), ASKED]
 TurnMinutes = Annotated[int, msgspec.Meta(ge=1, le=TURN_MINUTES_MAX), TURN]
 
@@ -68,9 +69,11 @@ _RULES: Final = Tag("devices/rules")
 
 
 class Anchor(codec.Wire, frozen=True):
-    """`devices.anchor`: by a gateway, which is an application of an institution, or the institution itself. `root` is
-    over all that it took in from the minute `first` to `last`, both included, and `history` over all its minutes with
-    these. Said again, it has no effect."""
+    """`devices.anchor`: a gateway commits to the data that it received. Resubmitting has no effect.
+
+    A gateway is an institution or one of its applications. `root` covers the minutes `first` to `last` inclusive,
+    and `history` covers all of the gateway's minutes including these.
+    """
 
     first: Minute
     last: Minute
@@ -79,10 +82,12 @@ class Anchor(codec.Wire, frozen=True):
 
 
 class Plan(codec.Wire, frozen=True):
-    """`devices.plan`: by an institution or its staff. `rules` is `rules_digest` of what needs a look. The `responders`
-    are practitioners, teams, or institutions with all who work there; each has so many `minutes`, and the last one's
-    turn does not end. Said again, it takes the place of what was said before, for what is flagged from then on; without
-    responders it ends the plan."""
+    """`devices.plan`: an institution or its staff creates, replaces or ends a monitoring plan.
+
+    `rules` is the `rules_digest` of the alert rules. `responders` are practitioners, teams or whole institutions.
+    Each has `minutes` to respond, and the last one's turn never ends. A replacement applies only to later alerts.
+    An empty list of responders ends the plan.
+    """
 
     plan: fields.Id
     rules: Annotated[codec.Bytes32, RULES]
@@ -91,21 +96,23 @@ class Plan(codec.Wire, frozen=True):
 
 
 class Flag(codec.Wire, frozen=True):
-    """`devices.flag`: by who works for the plan's institution, also its gateways: something needs a look."""
+    """`devices.flag`: the plan's institution, its staff or its gateway raises an alert."""
 
     look: fields.Id
     plan: fields.Id
 
 
 class Answer(codec.Wire, frozen=True):
-    """`devices.answer`: by a responder whose turn has come: they look now."""
+    """`devices.answer`: a responder whose turn has come acknowledges an alert."""
 
     look: fields.Id
 
 
 class Close(codec.Wire, frozen=True):
-    """`devices.close`: by a responder, once somebody has answered; or by the plan's institution, which may do so where
-    those whom it asked have left."""
+    """`devices.close`: a responder closes an acknowledged alert.
+
+    The plan's institution can also close an alert, for example if its responders have left.
+    """
 
     look: fields.Id
 
@@ -114,8 +121,10 @@ class Close(codec.Wire, frozen=True):
 
 
 class Gateway(codec.Wire, frozen=True):
-    """What a gateway has anchored since its first minute: how many roots, the newest minute, and how many minutes
-    between are `missing`. `peaks` are those of the tree over all roots (`merkle.MountainRange`)."""
+    """A gateway's anchoring state: its first and latest minute, its number of roots and its `missing` minutes.
+
+    `peaks` are the peaks of the tree over all its roots (`merkle.MountainRange`).
+    """
 
     since: Minute
     last: Minute
@@ -125,7 +134,7 @@ class Gateway(codec.Wire, frozen=True):
 
 
 class StandingPlan(codec.Wire, frozen=True):
-    """A plan, and whose it is."""
+    """An active monitoring plan and the institution that owns it."""
 
     institution: fields.Who
     rules: Annotated[codec.Bytes32, RULES]
@@ -135,7 +144,7 @@ class StandingPlan(codec.Wire, frozen=True):
 
 
 class Look(codec.Wire, frozen=True):
-    """Something that needs a look. `flagged_ms` is the beginning of the minute: turns change with whole minutes."""
+    """An open alert. `flagged_ms` is rounded down to the minute, so escalation happens on whole minutes."""
 
     institution: fields.Who
     responders: Responders
@@ -152,7 +161,7 @@ class Began(codec.Wire, frozen=True):
 
 
 class Looked(codec.Wire, frozen=True):
-    """The data of `devices.flagged`, `devices.answered` and `devices.closed`: who did it, and who has looked, when."""
+    """The data of `devices.flagged`, `devices.answered` and `devices.closed`: the actor and any acknowledgement."""
 
     look: fields.Id
     by: fields.Who
@@ -161,60 +170,70 @@ class Looked(codec.Wire, frozen=True):
     answered_ms: fields.Time | None
 
 
-# --- refusals -------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 ANCHORED_ALREADY: Final = Refusal(
     "devices.anchored_already",
-    "The gateway has anchored these minutes, or later ones.",
-    "Look at what it anchored last: its book may be an older copy.",
+    "The gateway has already anchored these minutes or later ones.",
+    "Check its last anchor. Its local database may be an outdated copy.",
 )
 ANSWERED_ALREADY: Final = Refusal(
-    "devices.answered_already", "Somebody looks at it already.", "Ask them whether they need help."
+    "devices.answered_already",
+    "Another responder has already acknowledged this alert.",
+    "Ask them whether they need help.",
 )
 BAD_PLAN: Final = Refusal(
-    "devices.bad_plan", "Somebody is asked twice in this plan.", "Name each responder once, in their order."
+    "devices.bad_plan",
+    "The plan lists the same responder twice.",
+    "List each responder once, in escalation order.",
 )
 CLOCK_AHEAD: Final = Refusal(
     "devices.clock_ahead",
     "The gateway's clock is ahead of the network's.",
-    "Set the clock of the computer that it runs on; it anchors what it has taken in afterwards.",
+    "Correct the clock of the gateway's computer. The gateway then anchors the readings that it has stored.",
 )
-ID_TAKEN: Final = Refusal("devices.id_taken", "A plan or look has this id already.", "Draw another.")
+ID_TAKEN: Final = Refusal("devices.id_taken", "A plan or alert already has this id.", "Generate a new id.")
 NOT_A_GATEWAY: Final = Refusal(
     "devices.not_a_gateway",
-    "Gateways are applications of an institution, or the institution itself.",
-    "Enrol one: `consilium devices enrol`.",
+    "Only an institution or one of its applications can act as a device gateway.",
+    "Enrol a gateway with `consilium devices enrol`.",
 )
 NOT_A_RESPONDER: Final = Refusal(
     "devices.not_a_responder",
-    "The plan does not ask this person, or their team or institution.",
-    "Ask one of its responders, or change the plan for what comes next.",
+    "The signer is not a responder for this alert, directly or through a team or institution.",
+    "Ask one of the plan's responders, or change the plan for future alerts.",
 )
 NOT_ANSWERED: Final = Refusal(
-    "devices.not_answered", "Nobody has looked at it yet.", "Answer first, and close it afterwards."
+    "devices.not_answered",
+    "The alert has not been acknowledged yet.",
+    "Acknowledge it with `consilium devices answer`, then close it.",
 )
 NOT_YOUR_TURN: Final = Refusal(
     "devices.not_your_turn",
-    "Somebody before is still being asked.",
-    "Wait until the turn comes, which `consilium devices looks` tells, or ask them to answer.",
+    "The alert has not yet escalated to this responder.",
+    "Wait for your turn, which `consilium devices looks` shows, or ask the current responder to acknowledge "
+    "it.",
 )
 NOT_YOURS: Final = Refusal(
-    "devices.not_yours", "The plan is another institution's.", "Let who works there do it, or make a plan."
+    "devices.not_yours",
+    "The monitoring plan belongs to another institution, or the signer may not manage plans.",
+    "Ask that institution's staff to do it, or create your own plan.",
 )
 OTHER_HISTORY: Final = Refusal(
     "devices.other_history",
-    "The gateway's earlier minutes are not those that it anchored.",
-    "Its book is not whole: it may be an older copy. Bring the newest one back, or enrol a new gateway for this one.",
+    "The gateway's local history does not match the history that it anchored on the ledger.",
+    "Its local database is incomplete or outdated. Restore the latest copy, or enrol a new gateway to "
+    "replace this one.",
 )
 UNKNOWN_LOOK: Final = Refusal(
     "devices.unknown_look",
-    "There is nothing to look at under this id: it never was, or is closed.",
-    "`consilium devices looks` lists what waits.",
+    "No open alert has this id. It was never raised or is already closed.",
+    "List the open alerts with `consilium devices looks`.",
 )
 UNKNOWN_PLAN: Final = Refusal(
     "devices.unknown_plan",
-    "There is no such plan, or it has ended.",
-    "`consilium devices plans` lists those that stand.",
+    "The monitoring plan does not exist or has ended.",
+    "List the active plans with `consilium devices plans`.",
 )
 
 GATEWAYS: Final = application_slot("devices", "gateways", (ID_BYTES,), Gateway, 2_560)
@@ -227,11 +246,11 @@ ANSWERED: Final = EventKind("devices.answered", Looked)
 CLOSED: Final = EventKind("devices.closed", Looked)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def minute_leaf(first: int, last: int, root: bytes) -> bytes:
-    """What stands for some minutes in the tree over all of a gateway's: the hash of its leaf (32 bytes)."""
+    """Return the 32-byte leaf hash for a range of minutes in a gateway's history tree."""
     said = _MINUTE.digest(first.to_bytes(8, "big"), last.to_bytes(8, "big"), root)
     return merkle.leaf_hash(said)
 
@@ -242,18 +261,18 @@ def history_of(known: Gateway | None) -> Digest:
 
 
 def rules_digest(salt: bytes, rules: str) -> Digest:
-    """What a plan says of its rules: whoever is shown both can hold them against it. `salt` has 16 bytes."""
+    """Return the commitment to a plan's rules, which anyone with the 16-byte salt and the rules can verify."""
     return _RULES.digest(salt, rules.encode())
 
 
 def turn_of(look: Look, time_ms: int) -> int:
-    """Which of the responders is asked at that time. The last one's turn does not end."""
+    """Return the index of the current responder at `time_ms`. The last responder's turn never ends."""
     passed = max(0, time_ms - look.flagged_ms) // (look.minutes * MINUTE_MS)
     return min(passed, len(look.responders) - 1)
 
 
 def is_meant(state: StateReader, who: bytes, responder: bytes) -> bool:
-    """Whether somebody is this responder, works there, or is in this team."""
+    """Return whether `who` is the responder, works for it or belongs to it as a team member."""
     return (
         who == responder
         or attestation.institution_of(state, who) == responder
@@ -270,7 +289,7 @@ def _anchor(body: Anchor, context: OperationContext) -> None:
         raise NOT_A_GATEWAY(context.sender.hex())
     known = GATEWAYS.get(context.state, context.sender)
     if known is not None and known.last == body.last and history_of(known) == body.history:
-        return  # said again, by who heard no answer
+        return  # a retry after a lost response
     if body.last < body.first or (known is not None and body.first <= known.last):
         raise ANCHORED_ALREADY(f"minute {body.first}" + (f"; the newest is {known.last}" if known else ""))
     if body.last * MINUTE_MS > context.time_ms + MINUTE_MS:
@@ -280,7 +299,7 @@ def _anchor(body: Anchor, context: OperationContext) -> None:
     before = merkle.MountainRange() if known is None else _range_of(known)
     grown = before.append(minute_leaf(body.first, body.last, body.root))
     if grown.root() != body.history:
-        raise OTHER_HISTORY(f"of {before.count} minutes")
+        raise OTHER_HISTORY(f"after {before.count} anchored roots")
     since = body.first if known is None else known.since
     missing = 0 if known is None else known.missing + body.first - known.last - 1
     GATEWAYS.put(
@@ -294,7 +313,7 @@ def _anchor(body: Anchor, context: OperationContext) -> None:
 def _plan(body: Plan, context: OperationContext) -> None:
     institution = _institution(context)
     if identity.require(context.state, context.sender).kind == identity.APPLICATION:
-        raise NOT_YOURS("people make plans, and gateways follow them")
+        raise NOT_YOURS("a gateway cannot create or change plans")
     known = PLANS.get(context.state, body.plan)
     if known is not None and known.institution != institution:
         raise ID_TAKEN(body.plan.hex())
@@ -349,7 +368,7 @@ def _close(body: Close, context: OperationContext) -> None:
     _tell(CLOSED, body.look, look, context)
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _range_of(known: Gateway) -> merkle.MountainRange:
@@ -357,7 +376,7 @@ def _range_of(known: Gateway) -> merkle.MountainRange:
 
 
 def _institution(context: OperationContext) -> bytes:
-    """Whom the sender is or works for. Raises NOT_YOURS for patients."""
+    """Return the institution that the sender is or works for. Raises NOT_YOURS for a patient."""
     found = attestation.institution_of(context.state, context.sender)
     if found is None:
         raise NOT_YOURS(context.sender.hex())
@@ -372,7 +391,7 @@ def _look(look: bytes, context: OperationContext) -> Look:
 
 
 def _places(look: Look, context: OperationContext) -> list[int]:
-    """As which of the responders the sender may act."""
+    """Return the indexes of the responders that the sender may act as."""
     context.charge(weights.FACT * len(look.responders))
     return [
         place for place, one in enumerate(look.responders) if is_meant(context.state, context.sender, one)

@@ -1,4 +1,4 @@
-"""`consilium demo devices`: a sensor at home whose gaps show, somebody who looks, and a device that is handed on."""
+"""`consilium demo devices`: a home sensor with gaps in its readings, an alert, and a reassigned device."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ ZONE: Final = ZoneInfo("UTC")
 
 @dataclass
 class Ward:
-    """The clinic with its book. `began_ms` is when the story begins, an hour ago."""
+    """The clinic with its local database and gateway. The demo's timeline starts at `began_ms`, an hour ago."""
 
     session: Session
     book: Book
@@ -48,7 +48,7 @@ class Ward:
     began_ms: int
 
     async def send(self, number: int, value: int, after_minutes: int | None, ahead_ms: int = 0) -> Outcome:
-        """A reading of the sensor, whose clock may be ahead. Without minutes it is taken now."""
+        """Send a reading from a sensor whose clock is `ahead_ms` fast. If `after_minutes` is None, it is taken now."""
         taken_ms = self.gateway.now_ms
         if after_minutes is not None:
             taken_ms = self.began_ms + after_minutes * MINUTE_MS + ahead_ms
@@ -56,11 +56,11 @@ class Ward:
         came = Reading(device=(SENSOR,), run=1, number=number, taken_ms=taken_ms, values=values)
         (outcome,) = await self.gateway.take([came])
         if outcome is None:
-            raise Refused("demo.failed", "a reading has an outcome")
+            raise Refused("demo.failed", "the gateway returned no outcome for a reading")
         return outcome
 
     async def give(self, who: bytes, since_ms: int) -> None:
-        """Somebody has the sensor from then on."""
+        """Assign the sensor to a patient from `since_ms`."""
 
         def write(file: Any) -> None:
             known = assignments.device_of(file, (SENSOR,))
@@ -73,7 +73,7 @@ class Ward:
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo, printing each step after it has happened."""
     teller, clinic = stage.teller, stage.sessions[CLINIC]
     async with _ward(clinic) as ward:
         ada, ben = [await demo_actors.patient(clinic, name) for name in (PATIENT, SECOND_PATIENT)]
@@ -83,27 +83,27 @@ async def tell(stage: Stage) -> None:
         teller.heading(f"{PATIENT} measures at home")
         await _measure(ward)
         teller.tell(
-            f"{INSTITUTIONS[CLINIC]} gave her a sensor for oxygen. Its clock is two hours ahead, one reading came "
-            "twice, and one never came. This is what a nurse sees:"
+            f"{INSTITUTIONS[CLINIC]} gave her a pulse oximeter. Its clock is two hours fast, one reading "
+            "arrived twice, and one never arrived. This is what a nurse sees:"
         )
         await _show(teller, ward, ada.identity)
 
-        teller.heading("Somebody has to look")
+        teller.heading("An alert is raised")
         await _plan(ward, ada.identity, [nurse.identity, stage.sessions[NIGHT].identity])
         for number, value in enumerate((89, 88, 87), 9):
             await ward.send(number, value, 5 * number)
         await ward.gateway.flag()
         (look,) = await follow(clinic, ward.book)
         teller.tell(
-            f"{RULE[0].upper()}{RULE[1:]}: so the clinic had written it down before. {NURSE} is asked, and after a "
-            f"quarter of an hour {INSTITUTIONS[NIGHT]}. Who looks, and when, stays on the ledger; whom it is about is "
-            f"not there. {output.NOT_WOKEN}"
+            f"{RULE[0].upper()}{RULE[1:]}: this matches the clinic's alert rule. {NURSE} is asked first, and "
+            f"after 15 minutes the alert escalates to {INSTITUTIONS[NIGHT]}. The ledger records who responds "
+            f"and when, but not the patient. {output.NOT_WOKEN}"
         )
         at_work = demo_actors.acting_as(clinic, nurse)
         await client.answer(at_work, look.id)
         await client.close(at_work, look.id)
         await follow(clinic, ward.book)
-        teller.answer(f"{NURSE} has looked", allowed=True)
+        teller.answer(f"{NURSE} has acknowledged and closed the alert", allowed=True)
 
         teller.heading(f"The sensor goes to {SECOND_PATIENT}")
         await ward.give(ben.identity, ward.gateway.now_ms)
@@ -111,11 +111,11 @@ async def tell(stage: Stage) -> None:
         if late.holder is None or own.holder is None or late.holder.person == own.holder.person:
             raise Refused("demo.failed", "a reading went into the wrong chart")
         teller.tell(
-            f"Now a reading arrives that {SECOND_PATIENT} takes, and one that {PATIENT} took before. "
-            "The first goes into his chart, the second into hers: it counts who had the sensor when it measured."
+            f"Two readings arrive: a new one from {SECOND_PATIENT}, and a delayed one that {PATIENT} took "
+            "earlier. Each goes into the chart of the patient who had the sensor at the time of measurement."
         )
 
-        teller.heading("Her day goes into her chart")
+        teller.heading("Her daily record is added to her chart")
         await _record(teller, ward, ada)
 
 
@@ -126,7 +126,7 @@ async def _measure(ward: Ward) -> None:
     for number in (1, 2, 2, 3, 5, 6, 7):
         await ward.send(number, 95 - number % 3, 5 * number, ahead_ms)
     right = ClockNote(device=(SENSOR,), device_ms=ward.began_ms, gateway_ms=ward.began_ms)
-    await ward.gateway.take([right])  # she sets it
+    await ward.gateway.take([right])  # she corrects the clock
 
 
 async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
@@ -141,7 +141,7 @@ async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
         after = next((gap for gap in missing if gap.last + 1 == one.number), None)
         if after is not None:
             teller.row(f"             reading {after.first} is missing")
-        told = f", came {one.times} times" if one.times > 1 else ""
+        told = f", received {one.times} times" if one.times > 1 else ""
         teller.row(f"{output.clock(one.moment_ms, ZONE)[11:]}  {output.measured(one.reading)}{told}")
 
 
@@ -155,16 +155,16 @@ async def _plan(ward: Ward, who: bytes, responders: list[bytes]) -> None:
 
 
 async def _record(teller: Teller, ward: Ward, ada: Session) -> None:
-    """What happens after midnight, now."""
+    """Write the daily records now, as the gateway would after midnight."""
     done = await record_due(ward.session, ward.book, ward.owner, ward.gateway.now_ms + 2 * DAY_MS)
     if any(one.refusal is not None for one in done):
-        raise Refused("demo.failed", "a day was refused")
+        raise Refused("demo.failed", "a daily record was rejected")
     await ward.gateway.tick(is_last=True)
     read = await charts.read_chart(ada, [ward.session.rpc], "PATRQT", ada.identity)
     teller.tell(
-        f"After midnight it becomes one sealed record, which {PATIENT} reads as every other. The network got one short "
-        "root each minute, for all patients together: enough to prove any reading later, and to show a minute that "
-        "is missing."
+        f"After midnight the day's readings become one encrypted record, which {PATIENT} can read like any "
+        "other. The network received one hash per minute for all patients together. That is enough to prove "
+        "any reading later and to detect a missing minute."
     )
     if not any(one.header.fields.media_type == daily_record.MEDIA_TYPE for one in read):
         raise Refused("demo.failed", "the day is not in the chart")

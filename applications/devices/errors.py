@@ -1,4 +1,4 @@
-"""What clients of devices refuse beside the contract: files that they cannot read, and what does not fit together."""
+"""Client-side errors of the devices application, such as unreadable files and conflicting assignments."""
 
 from __future__ import annotations
 
@@ -8,89 +8,99 @@ from consilium.contracts.api import Refusal, declared
 
 ANOTHERS_BOOK: Final = Refusal(
     "devices.anothers_book",
-    "This book is another institution's.",
-    "Name your own with `--book`, or the folder of your own node.",
+    "This local database belongs to another institution.",
+    "Pass your own database with `--book`, or use your own node's folder.",
 )
 BAD_DOCUMENT: Final = Refusal(
     "devices.bad_document",
-    "This is no file of readings that is known here, or not what was asked for.",
-    "Export FHIR R4, Open mHealth, or a table with a column of times. The message says what was found.",
+    "The file is not in a supported format for device readings, or lacks the expected content.",
+    "Export it as FHIR R4, Open mHealth or a table with a time column. The message says what was found.",
 )
 BAD_LINE: Final = Refusal(
     "devices.bad_line",
-    "This line is no reading, and no clock.",
-    "Write one JSON object a line, as the README of devices shows, or a document of FHIR R4 or Open mHealth.",
+    "This input line is neither a reading nor a clock comparison.",
+    "Send one JSON object per line, as the devices README shows, or a FHIR R4 or Open mHealth document.",
 )
 BAD_MEMBER: Final = Refusal(
     "devices.bad_member",
-    "A member of the document cannot be used.",
-    "The message names the member, and what may stand there: correct it in the system that wrote it.",
+    "A field in the document has an invalid or unsupported value.",
+    "The message names the field and its allowed values. Correct it in the source system.",
 )
 BAD_RULE: Final = Refusal(
     "devices.bad_rule",
-    "This is no rule that is known here.",
+    "This alert rule is not in a supported form.",
     "Write it as: oxygen saturation below 90 % in three readings in a row. Or: no blood pressure for 2 days.",
 )
 BOOK_UNUSABLE: Final = Refusal(
     "devices.book_unusable",
-    "The book of devices cannot be read or written.",
-    "The message says why: look at the disk and who may write there. A copy of the book takes its place.",
+    "The local database of devices cannot be read or written.",
+    "The message gives the cause. Check the disk and the file permissions, or restore the database from a "
+    "backup.",
 )
 BOUND_ALREADY: Final = Refusal(
     "devices.bound_already",
-    "Somebody has this device.",
-    "Take it back first: `consilium devices release`.",
+    "This device is already assigned to a patient.",
+    "End that assignment first with `consilium devices release`.",
 )
 BOUND_TO_NOBODY: Final = Refusal(
     "devices.bound_to_nobody",
-    "Nobody had the device when this reading was taken.",
-    "If somebody had, say since when: `consilium devices bind`. What was taken since then counts from that moment on.",
+    "The device was not assigned to a patient when this reading was taken.",
+    "If a patient had it, record the start time with `consilium devices bind`. Readings since that time are "
+    "then included.",
 )
 CLOCK_BEHIND: Final = Refusal(
     "devices.clock_behind",
-    "This computer's clock is behind the network's, and it would correct those of devices.",
-    "Set it, and let it follow a time server. Devices send again what was not taken.",
+    "This computer's clock is behind the network's, so it would wrongly correct the devices' times.",
+    "Correct the clock and synchronise it with a time server. Devices resend the readings that were not "
+    "accepted.",
 )
 IN_THE_FUTURE: Final = Refusal(
     "devices.in_the_future",
-    "The reading was taken in the future: the device's clock is wrong, and no gateway has noted by how much.",
-    "Set the device's clock, or let the gateway compare it with its own before it sends. A time is never guessed.",
+    "The reading's time is in the future. The device's clock is wrong and no gateway has measured its "
+    "offset.",
+    "Correct the device's clock, or send a clock comparison to the gateway before the readings. Times are "
+    "never guessed.",
 )
 NOT_A_PATIENT: Final = Refusal(
     "devices.not_a_patient",
-    "Devices are bound to patients.",
-    "Name a patient whom the ledger knows: by the id that `consilium records import` or `keys enrol` printed.",
+    "A device can be assigned only to a patient.",
+    "Give a registered patient's id, as printed by `consilium records import` or `keys enrol`.",
 )
 NOT_A_PROOF: Final = Refusal(
     "devices.not_a_proof",
-    "This file is no proof of a reading.",
-    "Give the file that `consilium devices prove` wrote, whole and unchanged.",
+    "This file is not a proof of a reading.",
+    "Provide the complete, unchanged file that `consilium devices prove` wrote.",
 )
-NOT_BOUND: Final = Refusal("devices.not_bound", "Nobody has this device.", "Nothing to do.")
+NOT_BOUND: Final = Refusal(
+    "devices.not_bound", "This device is not assigned to a patient.", "No action is needed."
+)
 NOT_KEPT: Final = Refusal(
     "devices.not_kept",
-    "It cannot be proved now.",
-    "A reading is anchored a minute after it came in, and can be proved for as long as the book keeps it.",
+    "The reading cannot be proved, because it is not yet anchored or is no longer stored.",
+    "A reading can be proved from one minute after it arrives until the local database's retention period "
+    "ends.",
 )
 NOT_PROVED: Final = Refusal(
     "devices.not_proved",
-    "This proof does not hold.",
-    "Ask whoever made it for another one, and keep this one: somebody may have changed the reading.",
+    "The proof of this reading failed verification.",
+    "Ask its sender for a new proof and keep this one as evidence, because the reading may have been "
+    "altered.",
 )
 NO_PLOTS: Final = Refusal(
     "devices.no_plots",
-    "Pictures are drawn by matplotlib, an optional extra that is not installed.",
-    "Run `pip install 'consilium[plots]'`. The same in words needs nothing.",
+    "Plots need matplotlib, an optional extra that is not installed.",
+    "Run `pip install 'consilium[plots]'`. Text output works without it.",
 )
 REVOKED_DEVICE: Final = Refusal(
     "devices.revoked_device",
-    "The device is revoked: somebody reported it stolen, lost or broken.",
-    "If it was found and is right, bind it anew: `consilium devices bind`.",
+    "The device was reported stolen, lost or broken, so its readings are rejected.",
+    "If it was found and works correctly, assign it again with `consilium devices bind`.",
 )
 UNKNOWN_DEVICE: Final = Refusal(
     "devices.unknown_device",
-    "No device is known by this name.",
-    "`consilium devices list` has all. Type what is printed on it, or what it calls itself when it sends.",
+    "No device has this serial number or identifier.",
+    "List the devices with `consilium devices list`. Use the printed serial number or the identifier that "
+    "the device sends.",
 )
 UNKNOWN_NAME: Final = Refusal(
     "devices.unknown_name",
@@ -99,23 +109,23 @@ UNKNOWN_NAME: Final = Refusal(
 )
 WHOSE_IS_UNKNOWN: Final = Refusal(
     "devices.whose_is_unknown",
-    "Several people had this device, and its clock does not tell in whose time the reading was taken.",
-    "Set its clock, and empty its memory before somebody else gets it: `consilium devices bind --cleared`.",
+    "Several patients have had this device, and its clock does not show which of them took this reading.",
+    "Set its clock and clear its memory before you reassign it, then use `consilium devices bind --cleared`.",
 )
 BAD_TABLE: Final = Refusal(
     "devices.bad_table",
-    "The table cannot be read, or says something that may mean two things.",
-    "The message has the line and the value, and what to write there.",
+    "The table of readings cannot be parsed or contains an ambiguous value.",
+    "The message gives the line, the value and the expected form.",
 )
 TOO_MANY: Final = Refusal(
     "devices.too_many",
-    "The file has more readings than are read at a time.",
-    "Split it, such as by days. The message has the limit.",
+    "The file contains more readings than can be read in one import.",
+    "Split the file, for example by day. The message gives the limit.",
 )
 WRONG_UNIT: Final = Refusal(
     "devices.wrong_unit",
-    "A value has a unit in which such a thing is not measured.",
-    "The message says which units fit: correct it where the value was written. Nothing is converted by a guess.",
+    "A value's unit is not valid for that type of measurement.",
+    "Correct it at the source, using a unit that the message lists. Units are never guessed.",
 )
 
 REFUSALS: Final = declared(

@@ -1,13 +1,13 @@
-"""Questions instead of data: a function for each operation, and what goes with it: who consents, counting, noise.
+"""Client functions for federated queries, including consent checks, disclosure control and noise.
 
-    listed = await client.publish(university, raw)                                       # columns, and questions
-    table = await client.open(hospital, "Asthma", listed, until_ms, rows, shelf)         # exact: checked as a whole
-    asked = await client.ask(university, [table.id, …])                                  # all at once
-    await client.commit(hospital, asked, rows, shelf)                                    # who withdrew is not in it
-    await client.reveal(hospital, asked, shelf)                                          # once all have committed
-    (told, *_) = (await looking.inquiry(university, asked)).told
+    listed = await client.publish(university, raw)                                # columns and questions
+    table = await client.open(hospital, "Asthma", listed, until_ms, rows, shelf)  # checks the whole list
+    asked = await client.ask(university, [table.id, …])
+    await client.commit(hospital, asked, rows, shelf)                             # checks each patient's consent
+    await client.reveal(hospital, asked, shelf)                                   # after all have committed
+    (told, *_) = (await queries.inquiry(university, asked)).told
 
-What the ledger would refuse is found before anything is sent: a refused transaction stands in the chain for good.
+Every operation is dry-run before it is sent, because a rejected transaction stays in the chain permanently.
 """
 
 from __future__ import annotations
@@ -49,11 +49,11 @@ from consilium.formats import text_files
 from consilium.ledger.api import codec
 
 DOCUMENT: Final = "questions.asked"
-"""All questions that an institution publishes stand under this name."""
+"""The document name under which an institution publishes all its questions."""
 JSON: Final[MediaType] = "application/json"
 COMMIT_MS: Final = 7 * DAY_MS
 OPEN_MS: Final = 7 * DAY_MS
-"""So long institutions have, one after the other, if who asks says nothing."""
+"""The default length of the reveal phase, which follows the commit phase."""
 SALT_BYTES: Final = 32
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
@@ -61,8 +61,7 @@ _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 
 @dataclass(frozen=True, slots=True)
 class Counting:
-    """What an institution is about to answer, and how many persons are in it. `left_out` do not permit research, or no
-    more."""
+    """An institution's computed answer, with the number of patients counted and excluded for lack of consent."""
 
     design: Design
     counted: Counted
@@ -71,20 +70,22 @@ class Counting:
 
     @property
     def withheld(self) -> list[tuple[int, Cell]]:
-        """The counts that do not leave, with the numbers of their questions."""
+        """The withheld counts, each with its question number."""
         numbers = [number for number, one in enumerate(self.design.questions, 1) for _ in one.cells]
         pairs = zip(numbers, self.counted.cells, strict=True)
         return [(number, cell) for number, cell in pairs if cell.count is None]
 
 
-# --- what may be asked ------------------------------------------------------------------------------------------------
+# --- tables -----------------------------------------------------------------------------------------------------------
 
 
 async def publish(session: Session, content: bytes, about: Design | None = None) -> bytes:
-    """Publish what tables have and are asked, or questions `about` a table. Returns the document's digest (32 bytes);
-    where the newest says the same, that one serves again. Raises Refused `questions.bad_questions`."""
+    """Publish a table's columns and questions, or questions `about` an existing table, and return the digest.
+
+    The latest version is reused if it is identical. Raises `questions.bad_questions` if the content is invalid.
+    """
     design.read(content, about)
-    content = text_files.decode(content).encode()  # everybody reads it, whatever its author's editor saves
+    content = text_files.decode(content).encode()  # publish UTF-8 whatever the source encoding
     found = await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
     if found and found[0].about.withdrawn_ms is None:
@@ -92,12 +93,12 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
         if found[0].digest == same:
             return same
     digest, done = await documents.publish(session, content, DOCUMENT, version + 1, JSON)
-    await session.rpc.wait(done.id, certified=True)  # what follows names it
+    await session.rpc.wait(done.id, certified=True)  # later operations refer to this document
     return digest
 
 
 async def read_document(session: Session, document: bytes) -> Design:
-    """What was published. Raises Refused `documents.*`, `questions.bad_questions`."""
+    """Fetch and parse a published design. Raises `documents.*` or `questions.bad_questions`."""
     _, content = await documents.fetch(session.rpc, document)
     return design.read(content)
 
@@ -109,8 +110,11 @@ async def check(
     told: Sequence[Sequence[int | None]] = (),
     earlier: Sequence[Design] = (),
 ) -> Counting:
-    """Count exactly, as an exact table would answer now: without who has not permitted research, and without what would
-    single somebody out. Nothing leaves. `told` and `earlier` are as for `engine.exact`."""
+    """Compute an exact table's answer locally, without publishing it.
+
+    Patients without research consent are excluded, and counts that could identify a patient are withheld. `told`
+    and `earlier` are as for `engine.exact`.
+    """
     out = await kept_out(session, [one.patient for one in rows])
     within = [one for one in rows if one.patient not in out]
     return Counting(
@@ -130,11 +134,17 @@ async def open(
     askers: Sequence[bytes] = (),
     leave_out: bool = False,
 ) -> Table:
-    """Open a table of these patients' data: with a budget (in micro-rho) it answers any question with noise, else the
-    questions of its document exactly. `name` is the institution's own, and serves once.
+    """Open a table of these patients' data for queries.
 
-    An exact list is tried as a whole first. Raises Refused `questions.singles_out` where a count of it could not leave,
-    unless such counts are to be left out; `questions.both_ways`, `questions.other_list`, `questions.*`.
+    Args:
+        name: The institution's name for the table, which cannot be reused.
+        budget: The privacy budget in micro-rho for noisy answers. With 0, the table answers its document's
+            questions exactly.
+        leave_out: Open an exact table even if some counts must be withheld.
+
+    Raises:
+        Refused: `questions.singles_out` if an exact count could identify a patient, `questions.both_ways`,
+            `questions.other_list` or other `questions.*` codes.
     """
     way: Way = NOISY if budget else EXACT
     body = contract.Open(
@@ -157,7 +167,7 @@ async def open(
 
 
 def require_whole(counting: Counting) -> None:
-    """That every count may leave. Raises Refused `questions.singles_out`, with what would be accepted."""
+    """Raise `questions.singles_out`, with safer alternatives, if any count would be withheld."""
     if withheld := counting.withheld:
         told = [f"question {number}: {cell.told}" for number, cell in withheld]
         smallest = counting.design.smallest
@@ -165,7 +175,7 @@ def require_whole(counting: Counting) -> None:
 
 
 async def close(session: Session, table: bytes) -> Committed:
-    """Let nobody ask a table any more. It cannot be opened again, in neither way."""
+    """Close a table to further queries. It cannot be reopened in either mode."""
     return await _submit(session, "questions.close", contract.Close(table))
 
 
@@ -181,10 +191,13 @@ async def ask(
     commit_ms: int = COMMIT_MS,
     open_ms: int = OPEN_MS,
 ) -> bytes:
-    """Ask tables: exact ones their own list, others any `questions`, for so many micro-rho of each one's budget. They
-    have `commit_ms` to commit to their answers, and then `open_ms` to open them. Returns the inquiry's id (16 bytes).
+    """Send an inquiry to tables and return its 16-byte id.
 
-    Raises Refused `questions.budget_spent` with what is left, `questions.*`.
+    Exact tables answer their own list. Noisy tables answer `questions` and each spend `cost` micro-rho.
+    Institutions have `commit_ms` to commit to their answers, and then `open_ms` to reveal them.
+
+    Raises:
+        Refused: `questions.budget_spent` with the remaining budget, or other `questions.*` codes.
     """
     known = [await table_of(session, one) for one in dict.fromkeys(asked)]
     document = known[0].about.document
@@ -200,7 +213,10 @@ async def ask(
 
 
 async def asked_of(session: Session, inquiry: bytes, table: bytes | None = None) -> Design:
-    """What an inquiry asks the session's institution. Raises as `commit`."""
+    """Return the questions that an inquiry asks the session's institution.
+
+    Raises `questions.unknown` if there are none.
+    """
     _, _, asked = await _own(session, inquiry, table)
     return asked
 
@@ -208,11 +224,10 @@ async def asked_of(session: Session, inquiry: bytes, table: bytes | None = None)
 async def commit(
     session: Session, inquiry: bytes, rows: Sequence[Row], shelf: Shelf, table: bytes | None = None
 ) -> Counting | None:
-    """Count for an inquiry, and commit to the answer, as the institution of one of its tables. The ledger is asked for
-    each patient whether they may be counted, now. Returns what was counted; None where an answer was on the shelf
-    already, and is committed to now.
+    """Compute this institution's answer to an inquiry and commit to it, checking each patient's current consent.
 
-    `table` is needed where several of the asked ones are the session's institution's.
+    Return the counts, or None if a previously saved answer was committed. Pass `table` if the inquiry includes
+    several of this institution's tables.
     """
     place, known, asked = await _own(session, inquiry, table)
     kept, counting = shelf.answer(inquiry, known.id), None
@@ -236,8 +251,12 @@ async def commit(
 
 
 async def reveal(session: Session, inquiry: bytes, shelf: Shelf, table: bytes | None = None) -> Committed:
-    """Open the answer that the institution committed to, once the others have too. Raises Refused `questions.not_now`
-    before that, `questions.not_on_shelf` where the answer is not there, or another."""
+    """Reveal the answer that this institution committed to.
+
+    Raises:
+        Refused: `questions.not_now` outside the reveal phase, or `questions.not_on_shelf` if the saved answer is
+            missing or does not match.
+    """
     _, known, _ = await _own(session, inquiry, table)
     kept = shelf.answer(inquiry, known.id)
     if kept is None:
@@ -245,7 +264,7 @@ async def reveal(session: Session, inquiry: bytes, shelf: Shelf, table: bytes | 
     body = contract.Reveal(inquiry, known.id, bytes.fromhex(kept.salt), kept.content.encode())
     said = await session.state(contract.SAID, inquiry, known.id)
     if said and said.commitment != contract.commitment_of(inquiry, known.id, body.salt, body.content):
-        raise SHELF(f"{shelf.folder} has another answer than the institution committed to")
+        raise SHELF(f"the answer in {shelf.folder} does not match the institution's commitment")
     return await _submit(session, "questions.reveal", body)
 
 
@@ -253,11 +272,15 @@ async def reveal(session: Session, inquiry: bytes, shelf: Shelf, table: bytes | 
 
 
 async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> list[Row]:
-    """The rows that may be used now: of who permits research, if they still keep the design's promise that each person
-    is like `k` - 1 others. Raises Refused `questions.not_anonymous`, with what would be accepted."""
+    """Return the rows of patients who currently consent to research, if they are still k-anonymous.
+
+    Raises:
+        Refused: `questions.not_anonymous`, with what would be acceptable.
+    """
     if not promised.alike:
         raise BAD_QUESTIONS(
-            'it promises nothing: add, for example, "anonymous": {"k": 5, "by": ["sex", "age"]}'
+            'the file has no anonymity requirement: add, for example, "anonymous": {"k": 5, "by": ["sex", '
+            '"age"]}'
         )
     out = await kept_out(session, [one.patient for one in rows])
     within = [one for one in rows if one.patient not in out]
@@ -266,7 +289,7 @@ async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> li
 
 
 def require_alike(found: Alike, k: int) -> None:
-    """That the smallest group has so many. Raises Refused `questions.not_anonymous`."""
+    """Raise `questions.not_anonymous` if any group has fewer than `k` patients."""
     if found.few:
         raise NOT_ANONYMOUS(
             f"{found.few} of {found.rows} persons are in groups of less than {k}, the smallest of {found.k}: "
@@ -274,13 +297,13 @@ def require_alike(found: Alike, k: int) -> None:
         )
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 async def _own(
     session: Session, inquiry: bytes, table: bytes | None
 ) -> tuple[contract.Inquiry, Table, Design]:
-    """The session's table in an inquiry, and what it is asked."""
+    """Return an inquiry, the session's table in it, and the questions for that table."""
     known = await session.state(contract.INQUIRIES, inquiry)
     if known is None:
         raise contract.UNKNOWN(f"inquiry {inquiry.hex()}")
@@ -304,7 +327,7 @@ async def _before(
     asked: Design,
     patients: Sequence[bytes],
 ) -> tuple[list[Design], list[list[int | None]]]:
-    """The lists of other tables with some of these persons, and all that was answered, as `engine.exact` takes them."""
+    """Return the question lists of overlapping tables and all earlier answers, as `engine.exact` takes them."""
     lists = shelf.beside(table, way, patients)
     earlier = [await read_document(session, one) for one in lists]
     told: list[list[int | None]] = []
@@ -316,16 +339,16 @@ async def _before(
 
 
 async def _publish_for(session: Session, known: Sequence[Table], questions: bytes | None, cost: int) -> bytes:
-    """Questions that each of these tables understands and can still pay for: else nothing is published."""
+    """Publish questions after checking that every table can interpret them and has enough budget."""
     counted: list[set[str]] = []
     for one in known:
         if questions is None or not (asked := design.read(questions, one.design)).questions:
-            raise BAD_QUESTIONS("these tables have no list: say what is asked")
+            raise BAD_QUESTIONS("these tables have no list: provide the questions")
         counted = counted or results.groups(asked)
         if results.groups(asked) != counted:
             raise BAD_QUESTIONS(
-                f"tables {known[0].id.hex()} and {one.id.hex()} describe their columns differently, so their counts "
-                "cannot be added up: ask each by itself"
+                f"tables {known[0].id.hex()} and {one.id.hex()} describe their columns differently, so their "
+                "counts cannot be added up: query them separately"
             )
         if one.about.way == NOISY and not 0 < cost <= one.about.left:
             raise contract.BUDGET_SPENT(
@@ -350,6 +373,6 @@ async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
 
 
 async def _rehearse(session: Session, name: str, body: codec.Wire) -> None:
-    """Whether the ledger would take it now."""
+    """Dry-run an operation against the current state."""
     operations = [registry.operation(name, body)]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())

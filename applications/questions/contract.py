@@ -1,16 +1,15 @@
-"""Questions instead of data: institutions answer from their own charts, and nobody departs from what they committed to.
+"""Federated queries: institutions answer from their own charts, using a commit-reveal protocol.
 
-An institution opens a *table*: what may be asked about its charts, in one of two *ways*, for good. An `exact` table has
-a published list of questions, and answers these alone. A `noisy` one takes any question, and each costs something of a
-*budget* that all who ask share: a whole number of micro-rho of zero-concentrated differential privacy, whose costs add
-up.
+An institution opens a *table* in one of two permanent modes (`Way`). An `exact` table answers only a published list
+of questions. A `noisy` table answers any question at a cost to a *budget* that all requesters share. The budget is
+a whole number of micro-rho of zero-concentrated differential privacy, whose costs add up.
 
-An *inquiry* asks one or several tables. Each institution first commits to a salted hash of its answer. Once all have,
-or the time for it is over, they open what they committed to. So nobody answers by what the others said; and who opens
-something else, or nothing, is named.
+An *inquiry* queries one or more tables. Each institution first commits to a salted hash of its answer. When all
+have committed or the deadline has passed, they reveal their answers. No institution can adapt its answer to the
+others', and the ledger records any that reveals a different answer or none.
 
-Rows never come here, and neither does the answer to anything that would single somebody out: that is refused where the
-rows are (`audit`).
+Patient rows never reach the ledger. Answers that could identify a patient are withheld at the institution
+(`audit`).
 """
 
 from __future__ import annotations
@@ -36,23 +35,23 @@ from consilium.contracts.api import (
 from consilium.ledger.api import Digest, OperationContext, Refused, StateReader, Tag, codec
 
 TABLES_MAX: Final = 16
-"""In one inquiry."""
+"""The maximum number of tables in one inquiry."""
 OPEN_TABLES_MAX: Final = 64
-"""Of one institution, at a time."""
+"""The maximum number of open tables per institution."""
 INQUIRIES_MAX: Final = 256
-"""About one table, and by one institution, in LISTED_MS."""
+"""The maximum number of listed inquiries per table and per requester (see LISTED_MS)."""
 ASKERS_MAX: Final = 64
 OPENERS_MAX: Final = 512
-"""So many institutions are listed by themselves. The tables of others are found by their names."""
+"""The maximum number of institutions in the index of table owners. Others' tables must be queried by owner."""
 BUDGET_MAX: Final = 100_000_000
-"""In micro-rho: a hundred rho, with which noise protects nobody any more."""
+"""In micro-rho. At 100 rho, the noise no longer gives any protection."""
 CONTENT_BYTES_MAX: Final = 8 * 1024
 TABLE_MS_MAX: Final = 10 * 366 * DAY_MS
 INQUIRY_MS_MAX: Final = 92 * DAY_MS
 LISTED_MS: Final = 31 * DAY_MS
-"""So long after its end an inquiry is still listed; it stays in state."""
+"""How long an inquiry stays listed after it ends. It remains in state afterwards."""
 TABLE_WEIGHT: Final = 100
-"""Asking one further table."""
+"""The execution cost of each table in an inquiry."""
 
 _OWN_BYTES: Final = ID_BYTES // 2
 _OWNER: Final = Tag("consilium/questions/owner/1")
@@ -62,11 +61,11 @@ _ANSWER: Final = Tag("consilium/questions/answer/1")
 EXACT: Final = "exact"
 NOISY: Final = "noisy"
 
-BUDGET: Final = fields.Why("what answers may still tell about single persons: all who ask draw on it")
-RESULT: Final = fields.Why("a result over many persons, which its institution gives for everybody")
-COMMITMENT: Final = fields.Why(
-    "a salted hash: it binds an institution to its answer, and tells nothing of it"
+BUDGET: Final = fields.Why(
+    "a privacy budget, which limits what answers reveal about individuals and is shared by all requesters"
 )
+RESULT: Final = fields.Why("an aggregate over many patients, which its institution makes public")
+COMMITMENT: Final = fields.Why("a salted hash that binds an institution to its answer without revealing it")
 
 Budget = Annotated[int, msgspec.Meta(ge=0, le=BUDGET_MAX), BUDGET]
 Way = Annotated[Literal["exact", "noisy"], fields.CLOSED]
@@ -76,17 +75,21 @@ Committed = Annotated[codec.Bytes32, COMMITMENT]
 Askers = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=ASKERS_MAX), fields.WHO]
 Tables = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=TABLES_MAX), fields.LIST]
 Standing = Literal["waiting", "committed", "answered", "departed", "silent", "unopened"]
-"""Where an institution stands with its answer. The last three name who did not do what they were to do: opened
-something else than they committed to; did not commit in time; did not open what they committed to."""
+"""An institution's status in an inquiry.
+
+The last three are protocol violations: it revealed a different answer, did not commit in time, or did not reveal.
+"""
 
 
 # --- bodies -----------------------------------------------------------------------------------------------------------
 
 
 class Open(codec.Wire, frozen=True):
-    """`questions.open`: by an institution, a table that may be asked about, in one way for good. `document` says what
-    it has, and of an exact table which questions it answers. Of a noisy one `budget` is all that answers may cost.
-    `askers` are the institutions that may ask; none named, all may."""
+    """`questions.open`: an institution opens a table in a permanent mode.
+
+    `document` describes its columns and, for an exact table, its questions. `budget` is a noisy table's total
+    privacy budget. `askers` are the institutions that may query it; an empty list allows all.
+    """
 
     table: fields.Id
     document: Published
@@ -97,15 +100,17 @@ class Open(codec.Wire, frozen=True):
 
 
 class Close(codec.Wire, frozen=True):
-    """`questions.close`: by its institution: nobody asks the table any more. It cannot be opened again."""
+    """`questions.close`: the owner permanently closes a table to further queries."""
 
     table: fields.Id
 
 
 class Ask(codec.Wire, frozen=True):
-    """`questions.ask`: by an institution, of one or several tables. `document` has the questions: of exact tables their
-    own list, else what the asker published. `cost` is what each noisy table spends, before it answers. Institutions
-    commit until `commit_until_ms`, and open their answers until `until_ms`."""
+    """`questions.ask`: an institution sends an inquiry to one or more tables.
+
+    `document` is the exact tables' own list, or the requester's published questions. Each noisy table is charged
+    `cost` before it answers. Commitments are due by `commit_until_ms` and answers by `until_ms`.
+    """
 
     inquiry: fields.Id
     document: Published
@@ -116,7 +121,7 @@ class Ask(codec.Wire, frozen=True):
 
 
 class Commit(codec.Wire, frozen=True):
-    """`questions.commit`: by a table's institution, which binds itself to its answer before anybody sees another's."""
+    """`questions.commit`: a table's owner commits to its answer before any answer is revealed."""
 
     inquiry: fields.Id
     table: fields.Id
@@ -124,8 +129,10 @@ class Commit(codec.Wire, frozen=True):
 
 
 class Reveal(codec.Wire, frozen=True):
-    """`questions.reveal`: by a table's institution, its answer, once all have committed or the time for it is over. Who
-    opens something else than they committed to is named for good."""
+    """`questions.reveal`: a table's owner reveals its answer after the commit phase.
+
+    An answer that does not match the commitment is permanently recorded as a violation.
+    """
 
     inquiry: fields.Id
     table: fields.Id
@@ -137,8 +144,10 @@ class Reveal(codec.Wire, frozen=True):
 
 
 class AskedTable(codec.Wire, frozen=True):
-    """A table. It stays when it is over, so that nobody opens it in the other way. `left` is what remains of the
-    budget."""
+    """A table's state, with its remaining budget in `left`.
+
+    It is kept after closing so that its mode cannot change.
+    """
 
     owner: fields.Who
     document: Published
@@ -150,13 +159,13 @@ class AskedTable(codec.Wire, frozen=True):
 
 
 class Openers(codec.Wire, frozen=True):
-    """Who has ever opened a table, in the order of time: nobody has to search."""
+    """An index of the institutions that have ever opened a table, in chronological order."""
 
     institutions: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=OPENERS_MAX), fields.WHO]
 
 
 class Inquiry(codec.Wire, frozen=True):
-    """What was asked, and how many have committed to an answer."""
+    """An inquiry's state, including how many tables have committed to an answer."""
 
     asker: fields.Who
     document: Published
@@ -169,7 +178,7 @@ class Inquiry(codec.Wire, frozen=True):
 
 
 class Said(codec.Wire, frozen=True):
-    """What the institution of a table committed to, and opened. `departed` is when it opened something else."""
+    """A table's commitment and revealed answer. `departed` is the time at which it revealed a mismatching answer."""
 
     commitment: Committed
     content: Content | None
@@ -183,69 +192,73 @@ class TableChanged(codec.Wire, frozen=True):
 
 
 class Answered(codec.Wire, frozen=True):
-    """The data of `questions.asked`, of which no table is told, and of what tables then do."""
+    """The data of the inquiry events. `table` is None for `questions.asked`."""
 
     inquiry: fields.Id
     table: fields.Id | None
 
 
-# --- refusals ---------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 BAD_TIME: Final = Refusal(
     "questions.bad_time",
-    "The times are in the past, too far ahead, or in the wrong order.",
-    "A table is open for ten years at most, an inquiry for 92 days; committing ends before opening does.",
+    "A deadline is in the past or too far ahead, or the deadlines are in the wrong order.",
+    "A table can be open for at most ten years and an inquiry for 92 days. The commit deadline must come "
+    "first.",
 )
 BOTH_WAYS: Final = Refusal(
     "questions.both_ways",
-    "Exact answers and answers with noise about the same data would give away what the noise hides.",
-    "A table has one way for good, and an inquiry asks tables of one way. The message names the table.",
+    "Exact and noisy answers about the same data would reveal what the noise is meant to hide.",
+    "A table's mode is permanent, and all tables in an inquiry must have the same mode. The message names "
+    "the table.",
 )
 BUDGET_SPENT: Final = Refusal(
     "questions.budget_spent",
-    "So much of the table's budget is not left.",
-    "The message says what is left. Ask for less: a smaller cost means more noise.",
+    "The table's remaining privacy budget does not cover this query, or the cost does not suit the table's "
+    "mode.",
+    "The message gives the remaining budget. Use a lower cost, which adds more noise.",
 )
 DONE_ALREADY: Final = Refusal(
     "questions.done_already",
-    "There is such a table or inquiry already, or the institution has committed to its answer or opened it.",
-    "Look at it: it may be this very one.",
+    "The table or inquiry already exists, or the institution has already committed or revealed its answer.",
+    "Check its current state: an earlier attempt may have succeeded.",
 )
 NOT_LISTED: Final = Refusal(
     "questions.not_listed",
     "An exact table answers the questions of its published list, and no others.",
-    "Ask for the whole list, which `consilium questions tables` names, or ask a table that answers with noise.",
+    "Query the whole list, which `consilium questions tables` shows, or use a table that answers with noise.",
 )
 NOT_NOW: Final = Refusal(
     "questions.not_now",
-    "This cannot happen at this time: others have yet to commit to their answers, or the time for it is over.",
-    "`consilium questions show` says what the inquiry waits for, and until when.",
+    "The inquiry is not in the right phase: other institutions have yet to commit, or the deadline has "
+    "passed.",
+    "`consilium questions show` shows what the inquiry is waiting for.",
 )
 NOT_YOURS: Final = Refusal(
     "questions.not_yours",
-    "The table or the document is another institution's, or this institution may not ask the table.",
-    "`consilium questions tables` says whose it is, and who may ask.",
+    "The table or document belongs to another institution, or this institution may not query the table.",
+    "`consilium questions tables` shows its owner and who may query it.",
 )
 TOO_MANY: Final = Refusal(
     "questions.too_many",
-    "There is no room for another: an institution has 64 tables at a time, and as a table 256 inquiries in a month.",
-    "Wait until one has ended.",
+    "The limit is reached: 64 open tables per institution, or 256 recent inquiries per institution or table.",
+    "Wait until a table or inquiry expires.",
 )
 UNKNOWN: Final = Refusal(
     "questions.unknown",
-    "There is no such table or inquiry, the table was not asked, or it is over.",
-    "`consilium questions tables` and `consilium questions inquiries` list what there is.",
+    "The table or inquiry does not exist or has ended, or the inquiry does not include this table.",
+    "List the current ones with `consilium questions tables` or `consilium questions inquiries`.",
 )
 
 TABLES: Final = application_slot("questions", "tables", (ID_BYTES,), AskedTable, 1_280)
 OPENERS: Final = application_slot("questions", "openers", (), Openers, 10 * 1024)
 INQUIRIES: Final = application_slot("questions", "inquiries", (ID_BYTES,), Inquiry, 512)
 SAID: Final = application_slot("questions", "said", (ID_BYTES, ID_BYTES), Said, CONTENT_BYTES_MAX + 128)
-"""By inquiry and table."""
+"""Keyed by inquiry and table."""
 OWN: Final = ExpiringList("questions", "own", (ID_BYTES,), OPEN_TABLES_MAX, TOO_MANY)
 """The tables of an institution."""
 LISTED: Final = ExpiringList("questions", "listed", (ID_BYTES,), INQUIRIES_MAX, TOO_MANY)
-"""The inquiries about a table, and those of an institution."""
+"""The inquiries that were sent to a table or by an institution."""
 
 OPENED: Final = EventKind("questions.opened", TableChanged)
 CLOSED: Final = EventKind("questions.closed", TableChanged)
@@ -255,28 +268,30 @@ ANSWERED: Final = EventKind("questions.answered", Answered)
 DEPARTED: Final = EventKind("questions.departed", Answered)
 
 
-# --- questions others ask ---------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def table_id(owner: bytes, name: str) -> bytes:
-    """The id of an institution's table (16 bytes), by its name there: so a name is used once. Its second half is the
-    owner's, so that nobody takes another's."""
+    """Derive a table's 16-byte id from its owner and name, so that a name can be used only once.
+
+    The second half depends only on the owner, so that no other institution can claim the id.
+    """
     return _NAME.digest(owner, name.encode())[:_OWN_BYTES] + _OWNER.digest(owner)[:_OWN_BYTES]
 
 
 def openers(state: StateReader) -> list[bytes]:
-    """The institutions that have opened a table, over or not."""
+    """Return the institutions that have ever opened a table."""
     known = OPENERS.get(state)
     return [] if known is None else known.institutions
 
 
 def commitment_of(inquiry: bytes, table: bytes, salt: bytes, content: bytes) -> Digest:
-    """What binds a table's institution to its answer. Nobody can use it for another table."""
+    """Return the commitment to an answer. It covers the inquiry and table, so it cannot be reused elsewhere."""
     return _ANSWER.digest(inquiry, table, salt, content)
 
 
 def table_of(state: StateReader, table: bytes) -> AskedTable:
-    """Over or not. Raises Refused `questions.unknown`."""
+    """Return a table, even if it is closed. Raises `questions.unknown` if it does not exist."""
     known = TABLES.get(state, table)
     if known is None:
         raise UNKNOWN(f"table {table.hex()}")
@@ -284,7 +299,7 @@ def table_of(state: StateReader, table: bytes) -> AskedTable:
 
 
 def inquiry_of(state: StateReader, inquiry: bytes) -> Inquiry:
-    """Over or not. Raises Refused `questions.unknown`."""
+    """Return an inquiry, even if it has ended. Raises `questions.unknown` if it does not exist."""
     known = INQUIRIES.get(state, inquiry)
     if known is None:
         raise UNKNOWN(f"inquiry {inquiry.hex()}")
@@ -292,13 +307,13 @@ def inquiry_of(state: StateReader, inquiry: bytes) -> Inquiry:
 
 
 def may_open(inquiry: Inquiry, time_ms: int) -> bool:
-    """Whether answers are opened now: nobody can learn from them any more what to say."""
+    """Return whether the inquiry is in its reveal phase, when no further commitment is possible."""
     is_complete = inquiry.committed == len(inquiry.tables)
     return time_ms < inquiry.until_ms and (is_complete or inquiry.commit_until_ms <= time_ms)
 
 
 def stands(inquiry: Inquiry, said: Said | None, time_ms: int) -> Standing:
-    """Where a table's institution stands at a block time."""
+    """Return the status of a table's owner in an inquiry at a block time."""
     if said is None:
         return "waiting" if time_ms < inquiry.commit_until_ms else "silent"
     if said.departed is not None:
@@ -315,7 +330,7 @@ def _open(body: Open, context: OperationContext) -> None:
     state, owner = context.state, context.sender
     _require_institution(context)
     if body.table[_OWN_BYTES:] != _OWNER.digest(owner)[:_OWN_BYTES]:
-        raise NOT_YOURS(f"{body.table.hex()} is no id for a table of {owner.hex()}")
+        raise NOT_YOURS(f"{body.table.hex()} is not a valid table id for {owner.hex()}")
     if TABLES.get(state, body.table) is not None:
         raise DONE_ALREADY(f"table {body.table.hex()}")
     if not context.time_ms < body.until_ms <= context.time_ms + TABLE_MS_MAX:
@@ -335,7 +350,7 @@ def _open(body: Open, context: OperationContext) -> None:
 def _close(body: Close, context: OperationContext) -> None:
     known = _own(body.table, context)
     if known.until_ms <= context.time_ms:
-        raise UNKNOWN(f"table {body.table.hex()} is over")
+        raise UNKNOWN(f"table {body.table.hex()} is closed")
     TABLES.put(context.state, msgspec.structs.replace(known, until_ms=context.time_ms), body.table)
     OWN.remove(context, body.table, context.sender)
     CLOSED.emit(context, [body.table, context.sender], TableChanged(body.table))
@@ -367,7 +382,7 @@ def _ask(body: Ask, context: OperationContext) -> None:
 def _commit(body: Commit, context: OperationContext) -> None:
     known = _asked(body.inquiry, body.table, context)
     if context.time_ms >= known.commit_until_ms:
-        raise NOT_NOW(f"institutions committed until {known.commit_until_ms} ms")
+        raise NOT_NOW(f"the commit deadline was {known.commit_until_ms} ms")
     if SAID.get(context.state, body.inquiry, body.table) is not None:
         raise DONE_ALREADY("it has committed to an answer")
     SAID.put(context.state, Said(body.commitment, None, None), body.inquiry, body.table)
@@ -380,15 +395,15 @@ def _reveal(body: Reveal, context: OperationContext) -> None:
     known = _asked(body.inquiry, body.table, context)
     said = SAID.get(context.state, body.inquiry, body.table)
     if said is None:
-        raise NOT_NOW("it has committed to nothing")
+        raise NOT_NOW("the institution has not committed to an answer")
     if said.content is not None or said.departed is not None:
-        raise DONE_ALREADY("it has opened its answer")
+        raise DONE_ALREADY("the institution has already revealed its answer")
     if not may_open(known, context.time_ms):
         missing = len(known.tables) - known.committed
         raise NOT_NOW(
             f"{missing} have yet to commit, until {known.commit_until_ms} ms; it ends at {known.until_ms} ms"
         )
-    # What does not fit is no refusal: that would leave no trace in state.
+    # A mismatch is recorded instead of rejected, because a rejection would leave no trace in state.
     fits = commitment_of(body.inquiry, body.table, body.salt, body.content) == said.commitment
     opened = (
         msgspec.structs.replace(said, content=body.content)
@@ -399,7 +414,7 @@ def _reveal(body: Reveal, context: OperationContext) -> None:
     _tell(ANSWERED if fits else DEPARTED, body, context)
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _require_institution(context: OperationContext) -> None:
@@ -410,17 +425,17 @@ def _require_institution(context: OperationContext) -> None:
 def _own(table: bytes, context: OperationContext) -> AskedTable:
     known = table_of(context.state, table)
     if known.owner != context.sender:
-        raise NOT_YOURS(f"table {table.hex()} is of {known.owner.hex()}")
+        raise NOT_YOURS(f"table {table.hex()} belongs to {known.owner.hex()}")
     return known
 
 
 def _spend(table: bytes, way: str, body: Ask, context: OperationContext) -> None:
-    """What asking one table costs it."""
+    """Check that the sender may query a table, and deduct the cost from a noisy table's budget."""
     known = table_of(context.state, table)
     if known.until_ms <= context.time_ms:
-        raise UNKNOWN(f"table {table.hex()} is over")
+        raise UNKNOWN(f"table {table.hex()} is closed")
     if known.askers and context.sender not in known.askers:
-        raise NOT_YOURS(f"table {table.hex()} names who may ask")
+        raise NOT_YOURS(f"table {table.hex()} is restricted to other requesters")
     if known.way != way:
         raise BOTH_WAYS(f"table {table.hex()} is {known.way}")
     if way == EXACT:
@@ -435,14 +450,14 @@ def _spend(table: bytes, way: str, body: Ask, context: OperationContext) -> None
 
 
 def _keep_questions(document: bytes, context: OperationContext) -> None:
-    """What was asked stays to be read for as long as the answers do."""
+    """Pin the questions document so that it stays readable for as long as the answers."""
     if documents.served(context.state, document).publisher != context.sender:
         raise NOT_YOURS(f"document {document.hex()}")
     documents.keep(context, document)
 
 
 def _asked(inquiry: bytes, table: bytes, context: OperationContext) -> Inquiry:
-    """An inquiry about a table of the sender's."""
+    """Return an inquiry after checking that it includes this table and that the sender owns the table."""
     known = inquiry_of(context.state, inquiry)
     if table not in known.tables:
         raise UNKNOWN(f"inquiry {inquiry.hex()} does not ask table {table.hex()}")

@@ -1,4 +1,4 @@
-"""`consilium demo questions`: four institutions answer together, no record moves, and one of them departs."""
+"""`consilium demo questions`: four institutions answer a federated query, and one breaks its commitment."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from consilium.contracts.api import DAY_MS
 INSTITUTIONS: Final = ("North Hospital", "Lake University", "Harbour Clinic", "Hill Practice")
 UNIVERSITY, CLINIC = 1, 2
 PATIENTS: Final = 4
-"""Of each institution."""
+"""The number of patients per institution."""
 BUDGET: Final = 1_000_000
 COST: Final = 400_000
 MONTH_MS: Final = 30 * DAY_MS
@@ -40,17 +40,18 @@ ASKED: Final = b'[{"count": {"diagnoses": "asthma"}}]'
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo, printing each step after it has happened."""
     teller, sessions = stage.teller, list(stage.sessions)
     university = sessions[UNIVERSITY]
     people = await asyncio.gather(*map(patients, stage.sessions))
     with TemporaryDirectory() as folder:
         shelves = [Shelf(Path(folder) / str(place)) for place in range(len(sessions))]
 
-        teller.heading("A question that would single somebody out")
+        teller.heading("Questions that would identify a patient")
         teller.tell(
-            f"{INSTITUTIONS[0]} has {PATIENTS} invented patients with asthma, one of them a man. It is asked how many "
-            "they are, and how many of them are women. Each by itself says nothing of him:"
+            f"{INSTITUTIONS[0]} has {PATIENTS} fictional patients with asthma, one of them a man. It is "
+            "asked how many patients have asthma, and how many of them are women. Neither count alone "
+            "reveals him, but their difference does:"
         )
         listed = await client.publish(university, json.dumps(LIST).encode())
         until_ms = await university.tip_ms() + MONTH_MS
@@ -59,7 +60,7 @@ async def tell(stage: Stage) -> None:
                 sessions[0], "Asthma, exactly", listed, until_ms, people[0], Shelf(Path(folder) / "none")
             )
 
-        teller.heading("Four institutions answer, and no record moves")
+        teller.heading("Four institutions answer without sharing any record")
         described = await client.publish(university, json.dumps(FREE).encode())
         tables = [
             await client.open(one, "Asthma", described, until_ms, its, shelf, budget=BUDGET)
@@ -67,17 +68,21 @@ async def tell(stage: Stage) -> None:
         ]
         bar = (await _ask(sessions, people, shelves, tables, departs=None)).told[0].bars[0]
         teller.tell(
-            f"{INSTITUTIONS[UNIVERSITY]} asks all four how many have asthma. Each counts for itself, adds noise, and "
-            f"commits to its answer before it sees another's. The true number is {PATIENTS * len(sessions)}:"
+            f"{INSTITUTIONS[UNIVERSITY]} asks all four how many patients have asthma. Each counts locally, "
+            "adds noise, and commits to its answer before it sees any other. The true number is "
+            f"{PATIENTS * len(sessions)}:"
         )
         teller.answer(f"{bar.count}, give or take {bar.margin:.0f}", True)
         left = (await queries.table(university, tables[0].id)).about.left
-        teller.row(f"Of each budget {left:,} of {BUDGET:,} are left, for all who ask.")
+        teller.row(
+            f"Each table has {left:,} of its privacy budget of {BUDGET:,} left, shared by all requesters."
+        )
 
-        teller.heading("One departs from what it committed to")
+        teller.heading("One institution breaks its commitment")
         found = await _ask(sessions, people, shelves, tables, departs=CLINIC)
         teller.tell(
-            f"Asked again, {INSTITUTIONS[CLINIC]} sees the others' answers, and opens a larger one. Every node says:"
+            f"Asked again, {INSTITUTIONS[CLINIC]} sees the other answers and reveals a larger one. Every "
+            "node reports:"
         )
         for name, site in zip(INSTITUTIONS, found.sites, strict=True):
             teller.row(f"{name}: {site.standing}")
@@ -90,7 +95,7 @@ async def _ask(
     tables: list[Table],
     departs: int | None,
 ) -> Asked:
-    """What all answered. Who departs opens something else than it committed to."""
+    """Run one inquiry and return its results. The institution at index `departs` reveals a mismatching answer."""
     university = sessions[UNIVERSITY]
     inquiry = await client.ask(university, [one.id for one in tables], ASKED, COST)
     for session, its, shelf in zip(sessions, people, shelves, strict=True):
@@ -105,7 +110,7 @@ async def _ask(
 
 
 async def patients(institution: Session) -> list[Row]:
-    """They permit research. One in each institution is a man."""
+    """Create an institution's demo patients, who all consent to research. One of them is a man."""
     has, found = design.design_of({"columns": COLUMNS}), []
     for place in range(PATIENTS):
         own = await demo_actors.patient(institution)

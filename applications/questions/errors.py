@@ -1,5 +1,4 @@
-"""What clients of questions refuse beside the contract: files that cannot be read, and answers that would single
-somebody out."""
+"""Client-side errors of federated queries, such as unreadable files and answers that could identify a patient."""
 
 from __future__ import annotations
 
@@ -9,44 +8,45 @@ from consilium.contracts.api import Refusal, declared
 
 BAD_DATA: Final = Refusal(
     "questions.bad_data",
-    "The data are no table with the columns that the questions are about.",
-    "Give a CSV file with a column `patient` (the patients' ids on the ledger) and the columns that the message names.",
+    "The data is not a table with the columns that the questions use.",
+    "Provide a CSV file with a `patient` column of ledger ids and the columns that the message names.",
 )
 BAD_QUESTIONS: Final = Refusal(
     "questions.bad_questions",
-    "The file does not say what is asked, of which columns.",
-    "The message names what is missing or cannot be read. The README of questions has an example.",
+    "The file is not a valid description of columns and questions.",
+    "Correct the part that the message names. The federated queries README has an example.",
 )
 BUSY: Final = Refusal(
     "questions.too_long",
-    "Counting took longer, or more memory, than a question may.",
-    "Ask for less at once: fewer questions, or columns with fewer values.",
+    "The query exceeded its time or memory limit.",
+    "Use fewer questions, or columns with fewer values.",
 )
 NOT_ANONYMOUS: Final = Refusal(
     "questions.not_anonymous",
-    "The extract does not keep its promise: some persons share their features with too few others.",
-    "The message says what would be accepted. Make values coarser, leave rows out, or promise less.",
+    "The extract is not k-anonymous: some patients share their attributes with too few others.",
+    "The message says what would be accepted. Use coarser values, remove rows, or lower k.",
 )
 NOT_INSTALLED: Final = Refusal(
     "questions.not_installed",
     "Counting needs DuckDB and OpenDP, which are not installed here.",
-    "Install Consilium with its extra `questions`: from a clone, `pip install '.[questions]'`.",
+    "Install Consilium with the `questions` extra. From a clone, run `pip install '.[questions]'`.",
 )
 OTHER_LIST: Final = Refusal(
     "questions.other_list",
-    "Some of these persons are in another exact table, whose columns are not all in this one: the two lists cannot be "
-    "tried together, and might single somebody out.",
-    "Let the new study have the columns that the message names too, as they are described there.",
+    "Some of these patients are in another exact table that has columns this one lacks. The two question "
+    "lists cannot be checked together, and in combination they might identify a patient.",
+    "Add the columns that the message names to the new study, with the same definitions as in the other "
+    "table.",
 )
 SHELF: Final = Refusal(
     "questions.not_on_shelf",
-    "The folder has nothing of the answer to which this institution committed.",
-    "Name the folder that the answer was made with (`--shelf`). Without it the answer cannot be opened.",
+    "The answer folder does not contain the answer that this institution committed to.",
+    "Pass the folder that was used for `commit` with `--shelf`. The answer cannot be revealed without it.",
 )
 SINGLES_OUT: Final = Refusal(
     "questions.singles_out",
-    "An exact answer would give away something of a few persons.",
-    "The message says of which question, and what would be accepted.",
+    "An exact answer would reveal information about a small group of patients.",
+    "The message names the question and says what would be accepted.",
 )
 
 REFUSALS: Final = declared(

@@ -1,7 +1,8 @@
-"""What an institution keeps of its tables, in a folder of its own: whom each has, and to which answers it committed.
+"""An institution's private folder with the patients of each table and the answers that it committed to.
 
-Without the salt an answer cannot be opened, and its institution would be named for it: so it is on the disk before
-anything is sent. What was answered before is held against the next answer. Files are for the institution's user alone.
+An answer cannot be revealed without its salt, and failing to reveal is recorded against the institution, so both
+are saved before the commitment is sent. Earlier answers are used to audit later ones. Only the owning user can read
+the files.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _T = TypeVar("_T", bound=msgspec.Struct)
 
 
 class Kept(msgspec.Struct, frozen=True):
-    """A table: its way, what it answers, and everybody who was ever in it."""
+    """A stored table: its mode, its document and every patient who was ever in it."""
 
     way: str
     document: str
@@ -32,7 +33,7 @@ class Kept(msgspec.Struct, frozen=True):
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What an institution committed to. `counts` are those that leave, of an exact table."""
+    """A saved answer with its salt. `counts` holds the released counts of an exact table."""
 
     table: str
     document: str
@@ -42,14 +43,17 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 class Shelf:
-    """See the module."""
+    """The folder that stores an institution's tables and committed answers."""
 
     def __init__(self, folder: Path) -> None:
         self.folder: Final = folder
 
     def beside(self, table: bytes, way: Way, patients: Iterable[bytes]) -> list[bytes]:
-        """The lists (digests of documents) that other exact tables answer about some of the same persons. Raises
-        Refused `questions.both_ways` where a table does that is answered in the other way."""
+        """Return the document digests of other exact tables that share patients with this one.
+
+        Raises:
+            Refused: `questions.both_ways` if a table in the other mode shares patients.
+        """
         now, lists = {one.hex() for one in patients}, dict[bytes, None]()
         for name in self._names(TABLE):
             other, whose = self._read(name, Kept), name.removesuffix(TABLE)
@@ -61,23 +65,22 @@ class Shelf:
         return list(lists)
 
     def place(self, table: bytes, way: Way, document: bytes, patients: Iterable[bytes]) -> None:
-        """Remember whom a table has, beside all who were ever in it."""
+        """Store a table, adding these patients to all who were ever in it."""
         name, now = table.hex() + TABLE, {one.hex() for one in patients}
         before = self._read(name, Kept).patients if name in self._names(TABLE) else []
         self._write(name, Kept(way, document.hex(), sorted(now.union(before))))
 
     def keep(self, inquiry: bytes, answer: Answer) -> None:
-        """Before its commitment is sent."""
+        """Save an answer. Call this before sending its commitment."""
         self._write(f"{inquiry.hex()}-{answer.table}{ANSWER}", answer)
 
     def answer(self, inquiry: bytes, table: bytes) -> Answer | None:
-        """None where there is none."""
+        """Return the saved answer for an inquiry and table, or None."""
         name = f"{inquiry.hex()}-{table.hex()}{ANSWER}"
         return self._read(name, Answer) if name in self._names(ANSWER) else None
 
     def told(self, document: bytes, table: bytes, patients: Iterable[bytes]) -> list[list[int | None]]:
-        """What was answered to a list of questions, each time that it was asked: by this table, and by others with some
-        of these persons."""
+        """Return all earlier answers to a question list, from this table and tables that share patients with it."""
         now, found = {one.hex() for one in patients}, list[list[int | None]]()
         for name in self._names(TABLE):
             other, whose = self._read(name, Kept), name.removesuffix(TABLE)

@@ -1,11 +1,11 @@
-"""The register of trials: a function for each operation, and what anybody may look at.
+"""Client functions for the trial registry: operations and public queries.
 
-    (taken,) = await client.enter(session, forms.read([raw]))      # a registration, or a new version of one
+    (taken,) = await client.enter(session, readers.read([raw]))  # a new trial or a new version
     closed = await client.commit(session, "protocol", pdf, taken.trial)
     for known in await client.find(session.rpc, "NCT04523987"):
         print(known.facts)
 
-What broke off is done by the same call again: the same registration is known already, and so is the same file.
+Submitting a registration or file is idempotent, so an interrupted call can be repeated.
 """
 
 from __future__ import annotations
@@ -31,16 +31,18 @@ from consilium.contracts.api import MediaType
 from consilium.ledger.api import Operation, Refused
 
 TOGETHER_MAX: Final = 12
-"""Registrations in one transaction."""
+"""The maximum number of registrations in one transaction."""
 OVERTAKEN: Final = frozenset({"documents.not_newer", "register.not_next"})
-"""What the ledger says where somebody else of the institution was faster."""
+"""The error codes for a conflict with a concurrent submission by the same institution."""
 JSON: Final[MediaType] = "application/json"
 
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """What became of a registration or a file: which version of which trial it is. `done` is None where it was known
-    before; `refusal` says why it was not taken."""
+    """The result of submitting a registration or file: its trial and version.
+
+    `done` is None if it was already recorded. `refusal` is set if it was rejected.
+    """
 
     trial: bytes = b""
     version: int = 0
@@ -49,14 +51,16 @@ class Taken:
 
     @property
     def is_new(self) -> bool:
-        """Whether it was not known before."""
+        """Whether this call recorded a new version."""
         return self.done is not None
 
 
 @dataclass(frozen=True, slots=True)
 class Closed:
-    """A closed version, and the code with which somebody checks the file (16 bytes). `done` is None where it was
-    known before."""
+    """A committed but unpublished version, with the 16-byte code that verifies its file.
+
+    `done` is None if it was already recorded.
+    """
 
     trial: bytes
     version: int
@@ -65,19 +69,21 @@ class Closed:
 
     @property
     def is_new(self) -> bool:
-        """Whether it was not known before."""
+        """Whether this call recorded a new version."""
         return self.done is not None
 
 
-# --- what the owner says ----------------------------------------------------------------------------------------------
+# --- the owner's operations -------------------------------------------------------------------------------------------
 
 
 async def enter(
     session: Session, registrations: Sequence[Registration], trial: bytes | None = None
 ) -> list[Taken]:
-    """Enter trials, as their owner. Where this institution has a trial already, by its number or its own, what it says
-    is a new version; and what was said before is known. Each is taken or refused by itself. All are of one `trial`
-    where somebody names it."""
+    """Register trials as their owner, accepting or rejecting each one independently.
+
+    A registration that matches one of this institution's trials by registry or sponsor number becomes a new
+    version, unless it is already recorded. If `trial` is given, all registrations are versions of that trial.
+    """
     taken: list[Taken] = []
     for group in _groups(registrations):
         taken += await _enter_together(session, group, trial)
@@ -85,8 +91,11 @@ async def enter(
 
 
 async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, media_type: MediaType) -> Taken:
-    """Publish a protocol, an analysis plan, a consent form or a registration as the next version of a trial. The same
-    again is known already. Raises Refused `register.*`, `documents.*`."""
+    """Publish a protocol, analysis plan, consent form or registration as a trial's next version. Idempotent.
+
+    Raises:
+        Refused: `register.*` or `documents.*`.
+    """
     if paper == "registration":
         return await _amend_registration(session, trial, content)
 
@@ -102,8 +111,10 @@ async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, me
 
 
 async def commit(session: Session, paper: Paper, content: bytes, trial: bytes | None = None) -> Closed:
-    """Commit to a file as the next version of a trial; without one, of a new trial. Nobody reads it until it is
-    opened. Keep it to the last byte. Raises Refused `register.*`."""
+    """Commit to a file, without publishing it, as the next version of `trial` or of a new trial.
+
+    Keep the file unchanged in order to publish it later. Raises `register.*` errors.
+    """
     operations: list[Operation] = []
     versions = 0
     own = trial or commitments.new_trial(session.wallet, session.identity, content)
@@ -129,8 +140,11 @@ async def open(
     media_type: MediaType,
     code: bytes | None = None,
 ) -> Committed:
-    """Publish a file of a closed version. Without its code it is this wallet that committed to it. Raises Refused
-    `register.other_file` before anything is sent, `register.*`, `documents.*`."""
+    """Publish the file of a committed version. `code` is needed unless this wallet made the commitment.
+
+    Raises:
+        Refused: `register.other_file` before anything is sent, other `register.*` codes, or `documents.*`.
+    """
     (known,) = await look(session.rpc, [trial])
     said = known.said(version)
     if not said.is_closed:
@@ -148,25 +162,25 @@ async def open(
     return await submit(session, operations)
 
 
-# --- what a committee says --------------------------------------------------------------------------------------------
+# --- an ethics committee's operations ---------------------------------------------------------------------------------
 
 
 async def approve(session: Session, trial: bytes, version: int, from_day: date) -> Committed:
-    """Say, as an ethics committee, that it approved a version, from a day on. Raises Refused `register.*`."""
+    """Record an ethics committee's approval of a version, valid from `from_day`. Raises `register.*` errors."""
     body = contract.Approve(trial, version, max(0, dates.number_of(from_day)))
     return await session.act("register.approve", body, certified=True)
 
 
 async def revoke(session: Session, trial: bytes, version: int) -> Committed:
-    """Take an approval back, from now on. That it was there stays to be seen. Raises Refused `register.*`."""
+    """Revoke an approval from now on; the history still shows it. Raises `register.*` errors."""
     return await session.act("register.revoke", contract.Revoke(trial, version), certified=True)
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _groups(registrations: Iterable[Registration]) -> Iterator[list[Registration]]:
-    """So many as one transaction has room for."""
+    """Split registrations into batches that each fit in one transaction."""
     group: list[Registration] = []
     size = 0
     for one in registrations:
@@ -183,7 +197,7 @@ def _groups(registrations: Iterable[Registration]) -> Iterator[list[Registration
 async def _amend_registration(session: Session, trial: bytes, content: bytes) -> Taken:
     found = readers.read([content])
     if len(found) != 1:
-        raise BAD_FILE(f"it has {len(found)} registrations, and a version is one")
+        raise BAD_FILE(f"the file has {len(found)} registrations, but a version must have exactly one")
     (taken,) = await enter(session, found, trial)
     if taken.refusal is not None:
         raise taken.refusal
@@ -193,7 +207,7 @@ async def _amend_registration(session: Session, trial: bytes, content: bytes) ->
 async def _enter_together(
     session: Session, group: Sequence[Registration], trial: bytes | None
 ) -> list[Taken]:
-    """In one transaction; where that is refused, each by itself."""
+    """Submit registrations in one transaction, and retry them individually if it is rejected."""
 
     async def attempt() -> list[Taken]:
         places = await matching.places(session.rpc, session.identity, group, trial)
@@ -237,7 +251,7 @@ async def _entered(desk: Desk, place: Place, found: Registration) -> list[Operat
 async def _said(
     desk: Desk, trial: bytes, version: int, paper: Paper, content: bytes, *, media_type: MediaType
 ) -> list[Operation]:
-    """A document, and the version that it is."""
+    """Build the operations that publish a document and record it as a version."""
     digest, operations = await desk.publish(content, paper, media_type)
     body = contract.Amend(trial, version, paper, digest)
     return [*operations, registry.operation("register.amend", body)]

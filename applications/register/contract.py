@@ -1,11 +1,11 @@
-"""A register of clinical trials: what was said of a trial, when, and by whom. Nothing of it is ever changed or removed.
+"""Trial registry: an append-only history of each clinical trial's documents and approvals.
 
-A trial belongs to the institution that enters it, its *owner*. It has versions, numbered from 1, each with the block
-time at which it was said: a registration, a protocol, an analysis plan, a consent form. A version is a published
-document; or it is *closed*: a salted hash, which shows later that the very file stood at that time, and says nothing of
-it until then. Another institution, as an ethics committee, says which version it approved.
+A trial belongs to the institution that registers it, its *owner*. Its versions are numbered from 1 and carry their
+block time. A version is a registration, protocol, analysis plan or consent form. It is either a published document
+or a *commitment*: a salted hash that later proves the file existed at that time, and reveals nothing until then.
+Another institution, acting as an ethics committee, can approve a version.
 
-What the documents say is nothing to the chain. Everybody compares them by themselves, with the same function (`facts`).
+The contract does not interpret the documents. Every reader compares them locally with the same function (`facts`).
 """
 
 from __future__ import annotations
@@ -32,45 +32,41 @@ from consilium.ledger.api import Digest, OperationContext, Refused, StateReader,
 
 NUMBER_CHARS_MAX: Final = 40
 NUMBERS_MAX: Final = 16
-"""Of one trial."""
+"""The maximum number of registry numbers per trial."""
 NAMESAKES_MAX: Final = 96
-"""Trials under one number."""
+"""The maximum number of trials under one registry number."""
 FURTHER_NAMESAKES_MAX: Final = 32
-"""An institution that has one of these already has another only while there are fewer: so that not a few institutions
-leave the others without room."""
+"""An institution can add a further trial under a number only below this total, so that a few cannot fill the list."""
 NAMESAKES_OF_ONE_MAX: Final = 16
-"""So many of these of one institution. It may have several: a registry's number can stand for a protocol by which more
-than one trial goes."""
+"""The maximum per institution under one number. Several are allowed because one protocol can cover several trials."""
 VERSIONS_MAX: Final = 4_096
-"""Of one trial: several times what any has at a registry. Whoever looks a number up reads all versions of all trials
-under it, also of those that others entered."""
+"""The maximum number of versions per trial, several times more than any real trial has.
+
+A lookup by number reads every version of every trial under it, including other institutions' trials.
+"""
 PLACE_MAX: Final = 2**32 - 1
-"""What has room in a state key."""
+"""The largest version or page number that fits in a state key."""
 APPROVALS_MAX: Final = 64
-"""Of one version, those that were taken back too."""
+"""The maximum number of approvals per version, including revoked ones."""
 APPROVALS_OF_ONE_MAX: Final = 4
-"""So many of these by one committee, so that none leaves the others without room."""
+"""The maximum number of approvals per version by one committee, so that it cannot fill the list."""
 AHEAD_DAYS_MAX: Final = 366
-"""An approval holds from a day of the past, or from one that is not further ahead."""
+"""How far in the future an approval's start date may be."""
 PAGE_TRIALS: Final = 128
 
-FILE: Final = fields.Why(
-    "the plain SHA-256 of a published file: whoever has a copy compares it with any program"
-)
+FILE: Final = fields.Why("the plain SHA-256 of a published file, so that a copy can be checked with any tool")
 COMMITMENT: Final = fields.Why(
-    "a salted hash: shows later that the file stood at this time, and tells nothing before"
+    "a salted hash that later proves the file existed at this time, and reveals nothing until then"
 )
 SALT: Final = fields.Why(
-    "random-looking: with it everybody checks the commitment, once the file is published"
+    "a pseudorandom salt with which anyone can verify the commitment once the file is published"
 )
-HOLDS_FROM: Final = fields.Why(
-    "from which day a committee's approval holds: anybody must be able to check it"
-)
+HOLDS_FROM: Final = fields.Why("the start date of a committee's approval, which must be publicly verifiable")
 
 _COMMITMENT: Final = Tag("consilium/register-commitment/1")
 _OWNER: Final = Tag("consilium/register-owner/1")
 _OWN_BYTES: Final = ID_BYTES // 2
-"""Of a trial's id, which its owner chooses."""
+"""The number of bytes of a trial id that its owner chooses."""
 
 Number = Annotated[
     str,
@@ -89,16 +85,17 @@ Day = Annotated[codec.Uint, HOLDS_FROM]
 
 
 class Enter(codec.Wire, frozen=True):
-    """`register.enter`: by an institution, a trial, which is its own from then on, under a `trial_id`; said again, with
-    further `numbers` of registries under which people find it."""
+    """`register.enter`: an institution registers a trial under a `trial_id`, or adds registry `numbers` to its own."""
 
     trial: fields.Id
     numbers: Numbers
 
 
 class Amend(codec.Wire, frozen=True):
-    """`register.amend`: by the trial's owner, the next version: a `document` that it published. A registration is kept
-    from then on: nobody withdraws it."""
+    """`register.amend`: the owner adds a published `document` as the next version.
+
+    A registration cannot be withdrawn.
+    """
 
     trial: fields.Id
     version: Place
@@ -107,8 +104,7 @@ class Amend(codec.Wire, frozen=True):
 
 
 class Commit(codec.Wire, frozen=True):
-    """`register.commit`: by the trial's owner, the next version, closed: `commitment` is made by
-    `commitment_of`."""
+    """`register.commit`: the owner adds an unpublished next version, with a `commitment` from `commitment_of`."""
 
     trial: fields.Id
     version: Place
@@ -117,7 +113,7 @@ class Commit(codec.Wire, frozen=True):
 
 
 class Open(codec.Wire, frozen=True):
-    """`register.open`: by the trial's owner, a closed version: the `document` that it published is the very file."""
+    """`register.open`: the owner publishes the `document` that matches a version's commitment."""
 
     trial: fields.Id
     version: Place
@@ -126,8 +122,10 @@ class Open(codec.Wire, frozen=True):
 
 
 class Approve(codec.Wire, frozen=True):
-    """`register.approve`: by another institution than the trial's owner, as an ethics committee: it approved this
-    version, from a day on (days since 1970)."""
+    """`register.approve`: an ethics committee, which cannot be the owner, approves a version.
+
+    `from_day` is the approval's start date in days since 1970.
+    """
 
     trial: fields.Id
     version: Place
@@ -135,7 +133,7 @@ class Approve(codec.Wire, frozen=True):
 
 
 class Revoke(codec.Wire, frozen=True):
-    """`register.revoke`: by who approved the version: it does so no more. That it did stays to be seen."""
+    """`register.revoke`: a committee revokes its approval of a version. The history still shows it."""
 
     trial: fields.Id
     version: Place
@@ -145,7 +143,7 @@ class Revoke(codec.Wire, frozen=True):
 
 
 class Trial(codec.Wire, frozen=True):
-    """A trial: whose it is, its numbers at registries, and how many versions it has."""
+    """A trial's owner, registry numbers and number of versions."""
 
     owner: fields.Who
     numbers: Numbers
@@ -154,7 +152,7 @@ class Trial(codec.Wire, frozen=True):
 
 
 class TrialVersion(codec.Wire, frozen=True):
-    """What was said of a trial at a time. A closed one has no `document` until it is opened."""
+    """One version of a trial and when it was recorded. A committed version has no `document` until it is published."""
 
     paper: Kind
     said_ms: fields.Time
@@ -165,7 +163,7 @@ class TrialVersion(codec.Wire, frozen=True):
 
 
 class Approval(codec.Wire, frozen=True):
-    """That a committee approved a version, from which day on, when it said so, and when it took that back."""
+    """A committee's approval of a version: its start date, when it was recorded and when it was revoked."""
 
     committee: fields.Who
     from_day: Day
@@ -174,94 +172,95 @@ class Approval(codec.Wire, frozen=True):
 
 
 class TrialApprovals(codec.Wire, frozen=True):
-    """All approvals of a version, in the order of time."""
+    """All approvals of a version, in chronological order."""
 
     approvals: Annotated[list[Approval], msgspec.Meta(max_length=APPROVALS_MAX), fields.PARTS]
 
 
 class Namesake(codec.Wire, frozen=True):
-    """A trial under a number, and whose it is."""
+    """A trial registered under a number, and its owner."""
 
     trial: fields.Id
     owner: fields.Who
 
 
 class Namesakes(codec.Wire, frozen=True):
-    """The trials under a number, beside each other: two institutions may enter the same one."""
+    """The trials under one registry number. Several institutions may register the same trial."""
 
     trials: Annotated[list[Namesake], msgspec.Meta(max_length=NAMESAKES_MAX), fields.LIST]
 
 
 class TrialPage(codec.Wire, frozen=True):
-    """Trials in the order in which they were entered: who looks for one without its number goes through all."""
+    """One page of the index of all trials, in registration order. A search without a number scans all pages."""
 
     trials: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=PAGE_TRIALS), fields.LIST]
 
 
 class LastTrialPage(codec.Wire, frozen=True):
-    """Which page is the last, from 0."""
+    """The index of the last page, counted from 0."""
 
     page: Annotated[int, msgspec.Meta(ge=0, le=PLACE_MAX), fields.COUNT]
 
 
 class Said(codec.Wire, frozen=True):
-    """The data of the events: which trial, and which version of it; None where it was entered."""
+    """The data of the registry's events. `version` is None for `register.entered`."""
 
     trial: fields.Id
     version: Place | None
 
 
-# --- refusals ---------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 APPROVED_ALREADY: Final = Refusal(
     "register.approved_already",
-    "This institution has approved the version, and its approval stands.",
-    "Nothing to do. To correct the day, take the approval back first (`consilium register revoke`).",
+    "This institution already has a current approval for this version.",
+    "No action is needed. To correct the date, first revoke the approval with `consilium register revoke`.",
 )
 BAD_DAY: Final = Refusal(
     "register.bad_day",
-    "An approval holds from a day of the past, or one within a year.",
-    "Give the day that stands in the committee's letter.",
+    "An approval's start date cannot be more than a year in the future.",
+    "Use the date in the committee's approval letter.",
 )
 NOT_APPROVED: Final = Refusal(
     "register.not_approved",
-    "This institution has not approved the version, or took that back already.",
+    "This institution has not approved the version, or has already revoked its approval.",
     "`consilium register show` lists who approved what.",
 )
 NOT_NEXT: Final = Refusal(
     "register.not_next",
-    "Versions are numbered one after the other, and this is not the next one: something was said meanwhile.",
-    "Look at the trial again (`consilium register show`): this very version may be there.",
+    "This is not the trial's next version number, because another version was added in the meantime.",
+    "Check the trial with `consilium register show`: your version may already be there.",
 )
 OPEN_ALREADY: Final = Refusal(
     "register.open_already",
-    "The version is open already, or always was.",
-    "Nothing to do: everybody can read it.",
+    "This version is already published.",
+    "No action is needed.",
 )
 OTHER_FILE: Final = Refusal(
     "register.other_file",
-    "This is not the file to which its owner committed.",
-    "Take the file as it was on that day, to the last byte: a program that opens and saves it may change it.",
+    "This file does not match the trial owner's commitment.",
+    "Use the exact file that was committed. Opening and saving it in an editor may have changed it.",
 )
 NOT_YOURS: Final = Refusal(
     "register.not_yours",
-    "The trial is another institution's, or the document is.",
-    "Only its owner adds to a trial. Enter it as your own: the two then stand beside each other.",
+    "The trial or the document belongs to another institution.",
+    "Only a trial's owner can add versions. You can register it as your own, and both entries will be "
+    "listed.",
 )
 OWN_TRIAL: Final = Refusal(
     "register.own_trial",
-    "An institution does not approve its own trial.",
-    "Ask the ethics committee, which is an institution of the network by itself.",
+    "An institution cannot approve its own trial.",
+    "Ask the ethics committee, which must be a separate institution on the network.",
 )
 TOO_MANY: Final = Refusal(
     "register.too_many",
-    "There is no more room: for versions or numbers of the trial, trials under the number, or approvals of a version.",
+    "A limit is reached: versions or numbers per trial, trials per number, or approvals per version.",
     "The message says which limit it is.",
 )
 UNKNOWN: Final = Refusal(
     "register.unknown",
-    "There is no such trial, or it has no such version.",
-    "Compare the number; `consilium register find` looks for words too.",
+    "The trial or the version does not exist.",
+    "Check the number, or search by words with `consilium register find`.",
 )
 
 TRIALS: Final = application_slot("register", "trials", (ID_BYTES,), Trial, 768)
@@ -279,33 +278,37 @@ APPROVED: Final = EventKind("register.approved", Said)
 REVOKED: Final = EventKind("register.revoked", Said)
 
 
-# --- questions others ask ---------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def trial_id(owner: bytes, name: bytes) -> bytes:
-    """The id of an institution's trial (16 bytes), of a random-looking name. Its second half is the owner's, so nobody
-    takes an id that another institution is about to use."""
+    """Derive a 16-byte trial id from a pseudorandom name.
+
+    The second half depends only on the owner, so that no other institution can claim the id first.
+    """
     return name[:_OWN_BYTES] + _OWNER.digest(owner)[:_OWN_BYTES]
 
 
 def commitment_of(trial: bytes, salt: bytes, file: bytes) -> Digest:
-    """What stands for a file until it is published: a tagged hash over its trial, 32 random bytes and its SHA-256 (32
-    bytes). Who copies it into a trial of their own cannot open it there."""
+    """Return the commitment to a file: a tagged hash of the trial id, a 32-byte salt and the file's SHA-256.
+
+    It includes the trial id, so a copy of the commitment cannot be opened in another trial.
+    """
     return _COMMITMENT.digest(trial, salt, file)
 
 
 def place_of(version: int) -> bytes:
-    """A version, or a page, as a part of a state key."""
+    """Encode a version or page number for a state key."""
     return version.to_bytes(4, "big")
 
 
 def number_key(number: str) -> bytes:
-    """A number as a part of a state key: filled up with spaces."""
+    """Pad a registry number with spaces for a state key."""
     return number.encode("ascii").ljust(NUMBER_CHARS_MAX)
 
 
 def trial_of(state: StateReader, trial: bytes) -> Trial:
-    """Raises Refused `register.unknown`."""
+    """Return a trial. Raises `register.unknown` if it does not exist."""
     known = TRIALS.get(state, trial)
     if known is None:
         raise UNKNOWN(trial.hex())
@@ -313,7 +316,7 @@ def trial_of(state: StateReader, trial: bytes) -> Trial:
 
 
 def version_of(state: StateReader, trial: bytes, version: int) -> TrialVersion:
-    """Raises Refused `register.unknown`."""
+    """Return a trial's version. Raises `register.unknown` if it does not exist."""
     known = VERSIONS.get(state, trial, place_of(version))
     if known is None:
         raise UNKNOWN(f"{trial.hex()} has no version {version}")
@@ -321,13 +324,13 @@ def version_of(state: StateReader, trial: bytes, version: int) -> TrialVersion:
 
 
 def approvals_of(state: StateReader, trial: bytes, version: int) -> list[Approval]:
-    """Those that were taken back too."""
+    """Return a version's approvals, including revoked ones."""
     known = APPROVALS.get(state, trial, place_of(version))
     return [] if known is None else known.approvals
 
 
 def under(state: StateReader, number: str) -> list[Namesake]:
-    """The trials under a number, in the order in which they were entered."""
+    """Return the trials under a registry number, in registration order."""
     known = NUMBERS.get(state, number_key(number))
     return [] if known is None else known.trials
 
@@ -341,7 +344,7 @@ def _enter(body: Enter, context: OperationContext) -> None:
     known = TRIALS.get(state, body.trial)
     if known is None:
         if body.trial != trial_id(owner, body.trial):
-            raise NOT_YOURS(f"{body.trial.hex()} is no id for a trial of {owner.hex()}")
+            raise NOT_YOURS(f"{body.trial.hex()} is not a valid trial id for {owner.hex()}")
         known = Trial(owner, [], 0, context.time_ms)
         _list(body.trial, context)
         ENTERED.emit(context, [body.trial, owner], Said(body.trial, None))
@@ -355,7 +358,9 @@ def _enter(body: Enter, context: OperationContext) -> None:
         mine = sum(one.owner == owner for one in others)
         most = FURTHER_NAMESAKES_MAX if mine else NAMESAKES_MAX
         if len(others) >= most or mine >= NAMESAKES_OF_ONE_MAX:
-            raise TOO_MANY(f"{len(others)} trials stand under {number}, {mine} of them this institution's")
+            raise TOO_MANY(
+                f"{len(others)} trials are registered under {number}, {mine} of them this institution's"
+            )
         NUMBERS.put(state, Namesakes([*others, Namesake(body.trial, owner)]), number_key(number))
     TRIALS.put(state, msgspec.structs.replace(known, numbers=numbers), body.trial)
 
@@ -373,7 +378,7 @@ def _commit(body: Commit, context: OperationContext) -> None:
 
 
 def _say(body: Amend | Commit, said: TrialVersion, told: EventKind, context: OperationContext) -> None:
-    """The next version of a trial of the sender's."""
+    """Append the next version to a trial that the sender owns."""
     known = _own(body.trial, context)
     if body.version != known.versions + 1:
         raise NOT_NEXT(f"it has {known.versions} versions")
@@ -423,7 +428,7 @@ def _revoke(body: Revoke, context: OperationContext) -> None:
     _put_approvals(body, [ended if one is standing[0] else one for one in known], REVOKED, context)
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _put_approvals(
@@ -442,7 +447,7 @@ def _own(trial: bytes, context: OperationContext) -> Trial:
 
 
 def _file(document: bytes, paper: Paper, context: OperationContext) -> bytes:
-    """The SHA-256 of a document of the sender's. A registration is kept: what it said is what a register is for."""
+    """Return the SHA-256 of the sender's document. A registration is pinned so that it cannot be withdrawn."""
     publisher = documents.served(context.state, document).publisher
     if publisher != context.sender:
         raise NOT_YOURS(f"{publisher.hex()} published the document")
@@ -457,7 +462,7 @@ def _require_institution(context: OperationContext) -> None:
 
 
 def _list(trial: bytes, context: OperationContext) -> None:
-    """At the end of the last page, or on a new one."""
+    """Append a trial to the index, starting a new page if the last is full."""
     state = context.state
     last = (LAST.get(state) or LastTrialPage(0)).page
     page = PAGES.get(state, place_of(last)) or TrialPage([])

@@ -1,4 +1,4 @@
-"""`consilium demo register`: a protocol that nobody reads yet, an outcome that changes, and what anybody sees."""
+"""`consilium demo register`: a committed protocol, a changed primary outcome, and the public history."""
 
 from __future__ import annotations
 
@@ -24,48 +24,53 @@ PROTOCOL: Final = (
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo, printing each step after it has happened."""
     sessions, teller = stage.sessions, stage.teller
     sponsor, committee, _, journal = sessions
     today = dates.day_of(await sponsor.tip_ms())
 
-    teller.heading("A protocol stands, and nobody reads it yet")
+    teller.heading("A protocol is committed but not yet published")
     (taken,) = await client.enter(sponsor, [_registration(today, "12 weeks")])
     closed = await client.commit(sponsor, "protocol", PROTOCOL, taken.trial)
     teller.tell(
-        f"{INSTITUTIONS[SPONSOR]}, an invented hospital, enters a trial the day before it begins. Its protocol "
-        "stays in the house: the ledger has a commitment to it."
+        f"{INSTITUTIONS[SPONSOR]}, a fictional hospital, registers a trial the day before it begins. The "
+        "protocol stays confidential: the ledger has only a commitment to it."
     )
     (known,) = await client.look(committee.rpc, [taken.trial])
     fits = commitments.versions_of(known, PROTOCOL, closed.code)
     await client.approve(committee, taken.trial, closed.version, today)
-    teller.tell(f"{INSTITUTIONS[COMMITTEE]} was given the file and its code. It is the very one:")
+    teller.tell(
+        f"{INSTITUTIONS[COMMITTEE]} receives the file and its code, and verifies that it matches the "
+        "commitment:"
+    )
     teller.answer(f"approved: version {fits[0]}", True)
 
-    teller.heading("The question changes on the way")
+    teller.heading("The primary outcome changes during the trial")
     later = _registration(today, "4 weeks", status="RECRUITING")
     await client.enter(sponsor, [later])
     teller.tell(
-        "The trial is recruiting, and now it measures after 4 weeks. The sponsor tries to withdraw what it said first:"
+        "The trial is recruiting, and the outcome is now measured after 4 weeks. The sponsor tries to "
+        "withdraw the original registration:"
     )
     (known,) = await client.look(sponsor.rpc, [taken.trial])
     first = known.said(taken.version).version.document
     await stage.refused(documents.withdraw(sponsor, first or b""), *EXPECTED_ERRORS)
 
-    teller.heading("Anybody sees what was said when")
+    teller.heading("Anyone can see what was registered and when")
     (known,) = await client.find(journal.rpc, TITLE)
     teller.tell(
-        f"{INSTITUTIONS[JOURNAL]} looks the trial up at its own node. These are facts, and no judgement:"
+        f"{INSTITUTIONS[JOURNAL]} looks the trial up on its own node. The registry reports facts without "
+        "judging them:"
     )
     for sentence in output.sentences(known, known.facts) if known.facts else ():
         for line in sentence.splitlines():
             teller.row(line)
-    teller.tell("After the trial the protocol is published. Another one does not pass for it:")
+    teller.tell("After the trial, the protocol is published. An altered file is rejected:")
     await stage.refused(
         client.open(sponsor, taken.trial, closed.version, PROTOCOL + b" ", "text/plain"), *EXPECTED_ERRORS
     )
     await client.open(sponsor, taken.trial, closed.version, PROTOCOL, "text/plain")
-    teller.answer("The right one is open, and everybody sees since when it stood.", True)
+    teller.answer("The original protocol is published, and everyone can see when it was committed.", True)
 
 
 def _registration(today: date, when: str, status: str = "NOT_YET_RECRUITING") -> Registration:

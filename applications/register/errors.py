@@ -1,4 +1,4 @@
-"""What clients of the register refuse beside the contract: files that are no registration, and doubtful names."""
+"""Client-side errors of the trial registry, such as unreadable or incomplete registrations."""
 
 from __future__ import annotations
 
@@ -8,29 +8,30 @@ from consilium.contracts.api import Refusal, declared
 
 BAD_FILE: Final = Refusal(
     "register.bad_file",
-    "The file is no registration of a trial in a form that is known here.",
-    "Take it as ClinicalTrials.gov gives it (JSON or XML), as a ResearchStudy of FHIR, or as AACT's tables. "
-    "`consilium register draft` writes one from a few answers.",
+    "The file is not a trial registration in a supported format.",
+    "Use ClinicalTrials.gov JSON or XML, a FHIR ResearchStudy, or AACT tables. You can also create a "
+    "registration with `consilium register draft`.",
 )
 BAD_MEMBER: Final = Refusal(
     "register.bad_member",
-    "A part of the registration cannot be used as it is written.",
-    "The message names it. Correct it where the file comes from. What is not known yet may be left out.",
+    "A field of the registration has an invalid value.",
+    "Correct the field that the message names in the source system. Omit fields that are not known yet.",
 )
 INCOMPLETE: Final = Refusal(
     "register.incomplete",
-    "This is no registration yet: one without a registry's number says at least what the trial is called, who answers "
-    "for it, and what its primary outcome is.",
+    "The registration is incomplete. Without a registry number, it needs at least a title, a sponsor and a "
+    "primary outcome.",
     "Add what the message names.",
 )
 NOT_IN_FORM: Final = Refusal(
     "register.not_in_form",
-    "A registration counts to the last byte, and this file is not as the register writes it.",
-    "`consilium register draft --from FILE --out trial.json` writes it. Keep that file.",
+    "The file is not in the registry's canonical form, which a commitment to a registration must match "
+    "exactly.",
+    "Convert it with `consilium register draft --from FILE --out trial.json`, and keep that file.",
 )
 UNREAD: Final = Refusal(
     "register.unread",
-    "The version is not open yet, and nobody sees from here what it says.",
-    "Ask its owner for the file and its code. Who approves it names both (`--file`, `--code`).",
+    "This version is not published yet, so it cannot be approved without its file.",
+    "Ask the trial's owner for the file and its code, and pass them with `--file` and `--code`.",
 )
 REFUSALS: Final = declared(BAD_FILE, BAD_MEMBER, INCOMPLETE, NOT_IN_FORM, UNREAD)

@@ -1,10 +1,10 @@
-"""Rewards: a function for each operation, and questions.
+"""Client functions for reward programmes: operations and queries.
 
-    me = codes.new_member()                                       # at home: keep me.code, show me.card
-    await admit(clinic, programme, codes.read_card(card), mark)   # who admits people
-    reward = await earn(session, me, codes.read_kept(text))       # at home, by any node: reward.code is the money
+    me = codes.new_member()                                      # keep me.code secret and show me.card
+    await admit(clinic, programme, codes.read_card(card), mark)  # by an admitting institution
+    reward = await earn(session, me, codes.read_kept(text))      # through any node; reward.code is the voucher
 
-What is earned at home is handed in by the institution of the node that the session talks to, or by another one
+A member's claim is relayed by the institution of the session's node, or by another one
 (`client/operations/identity/carrying.py`).
 """
 
@@ -49,17 +49,17 @@ from consilium.formats import OfficialNumber
 from consilium.ledger.api import SigningKey, codec
 
 CONFIRMED_MAX: Final = 200
-"""At once: they fit into one transaction."""
+"""The maximum number of confirmations in one transaction."""
 
 SIGNED_FOR_MS: Final = 30 * 60 * 1000
-"""It can be handed in for one to two of these. Signed again within one, it is the same to the last byte."""
+"""A signed claim is valid for one to two of these periods. Signing again in the same period gives identical bytes."""
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 
 
 @dataclass(frozen=True, slots=True)
 class Places:
-    """Where people spend what they earn, and for how long."""
+    """The institutions that accept a programme's vouchers, and how long a voucher is valid."""
 
     institutions: Sequence[bytes]
     lifetime_ms: int
@@ -67,7 +67,7 @@ class Places:
 
 @dataclass(frozen=True, slots=True)
 class NewReward:
-    """A voucher that somebody earned: its code is the money. `done` is None where they had earned it before."""
+    """An earned voucher, which anyone with its code can spend. `done` is None if it had already been earned."""
 
     code: str
     link: str
@@ -77,15 +77,18 @@ class NewReward:
 
 
 class Signed(NamedTuple):
-    """Two acts that are handed in together, in this order, and the voucher that there is then."""
+    """The two signed operations of a claim, in submission order, and the voucher that they create."""
 
     acts: tuple[Carried[Any], Carried[Any]]
     voucher: Earned
 
 
 async def open(session: Session, rules: contract.Open, places: Places | None = None) -> Committed:
-    """Begin a programme of the session's institution, or give it other rules. With `places` its money is bound to what
-    people earn, in the same transaction: that is needed once, and can be said again to add places."""
+    """Open a programme for the session's institution, or change its rules.
+
+    With `places`, the same transaction reserves the programme's money for rewards. That is required once, and can
+    be repeated to add places.
+    """
 
     async def say(part: Session) -> Committed:
         return await _submit(part, [("rewards.open", rules)])
@@ -104,10 +107,13 @@ async def open(session: Session, rules: contract.Open, places: Places | None = N
 async def mark(
     session: Session, programme: bytes, number: OfficialNumber, members: Sequence[patients.Member]
 ) -> bytes:
-    """Of somebody's official number (16 bytes): the same at each clinic, and another in each programme. Several
-    institutions make it together, and none learns the number.
+    """Return the 16-byte keyed hash of a national identifier, which is the same at every clinic but differs per
+    programme.
 
-    Raises Refused `rewards.unknown`, `rewards.wrong_number`, `patients.*`.
+    Several institutions compute it jointly, and none of them learns the identifier.
+
+    Raises:
+        Refused: `rewards.unknown`, `rewards.wrong_number` or `patients.*`.
     """
     rules = await session.state(contract.PROGRAMMES, programme)
     if rules is None:
@@ -127,13 +133,12 @@ async def admit(
     instead: bool = False,
     keep: Keep | None = None,
 ) -> Committed:
-    """Let somebody earn, as an institution that admits people. `instead`: they lost their code, and have this one."""
+    """Admit a member, as an admitting institution. With `instead`, the new key replaces a member's lost one."""
     return await _submit(session, [("rewards.admit", contract.Admit(programme, member, mark, instead))], keep)
 
 
 async def confirm(session: Session, keys: Sequence[bytes], *, keep: Keep | None = None) -> Committed:
-    """Say that somebody came, for each of these keys. In the chain they stand in an order of their own, which tells
-    nothing of who came when."""
+    """Confirm an attendance for each key. The keys are sorted, so that the chain does not reveal who came when."""
     require_at_most(keys, CONFIRMED_MAX, "codes", "confirm the others after them")
     return await _submit(session, [("rewards.confirm", contract.Confirm(one)) for one in sorted(keys)], keep)
 
@@ -141,11 +146,13 @@ async def confirm(session: Session, keys: Sequence[bytes], *, keep: Keep | None 
 async def earn(
     session: Session, member: Member, thing: SigningKey, *, carrier: bytes | None = None
 ) -> NewReward:
-    """Earn something, as whoever has both secrets: at home or at a desk. The session may be anybody's; an institution
-    hands it in, `carrier` or the one whose node this is.
+    """Claim a reward with a member's secret and the key that proves the activity (`thing`).
 
-    The voucher follows from both: asked again, it is the same. Raises Refused `rewards.*`, `accounts.not_enough`,
-    `carrying.*`.
+    Any session will do, because `carrier`, or else the node's institution, relays the claim. Idempotent: the
+    voucher is derived from the two secrets, so a repeated call returns the same one.
+
+    Raises:
+        Refused: `rewards.*`, `accounts.not_enough` or `carrying.*`.
     """
     known = await membership(session, member.id)
     programme_id = known.programme
@@ -172,8 +179,7 @@ def signed(
     seen: Seen,
     time_ms: int,
 ) -> Signed:
-    """What a member signs at home who has the secret of a thing, too: that they earned something, and the voucher that
-    it becomes."""
+    """Sign a reward claim and the creation of its voucher, with the member's key and the activity's key."""
     end_ms = (time_ms // SIGNED_FOR_MS + 2) * SIGNED_FOR_MS
     make: MakeEarned = plugins.offered("earned")
     secret = member.voucher_secret(about_key(thing.public))
@@ -196,7 +202,7 @@ def signed(
 
 
 async def clear(session: Session, members: Sequence[bytes]) -> Committed:
-    """Let go of who was a member of a programme that has ended."""
+    """Delete the memberships of a programme that has ended."""
     require_at_most(members, contract.CLEARED_MAX, "members", "clear the others after them")
     return await _submit(session, [("rewards.clear", contract.Clear(list(members)))])
 

@@ -1,18 +1,18 @@
-"""Rewards: what people earn by what they did, so much for each, so often, and no more than that by one person.
+"""Rewards: payments for confirmed activities, with limits per activity and per person.
 
-A fund has a programme, whose money is bound to what people earn (`applications/accounts`). Here it says for which facts
-how much there is, whose word counts, and who admits people. Somebody who was admitted has a *member key* for this one
-programme. With it, and with the key of the thing that was seen, such as a visit, they earn from home:
+A fund's programme has money that is reserved for rewards (`applications/accounts`). This contract defines the
+reward for each kind of fact, the institutions whose facts count, and those that admit members. Each member has a
+*member key* for one programme. They claim a reward with that key and the key of the activity, such as a visit:
 
-    rewards.earn      uses up the fact, and makes another: so much of the programme becomes this voucher
-    accounts.grant    uses that one up, in the same transaction, and makes the voucher
+    rewards.earn      consumes the activity's fact and creates a fact that authorises a voucher
+    accounts.grant    consumes that fact in the same transaction and creates the voucher
 
-What was seen is another application's fact, such as `visit.attended`. Where no application saw it, because somebody
-came to a desk, the institution confirms it here, and hands out the key.
+An activity is normally another application's fact, such as `visit.attended`. For an attendance that no application
+records, the institution confirms it here and hands out the key.
 
-A programme can ask for an official number. Of it the ledger has a *mark*, which several institutions make together, so
-one person has one membership, however many clinics admit them. Whoever lost the key gets another for the same
-membership. What one person earned is counted by the calendar's year (UTC).
+A programme can require a national identifier. The ledger stores only its keyed hash (`Mark`), which several
+institutions compute jointly, so a person has one membership however many clinics admit them. A lost member key can
+be replaced. Limits apply per calendar year (UTC).
 """
 
 from __future__ import annotations
@@ -47,42 +47,46 @@ NAME_CHARS_MAX: Final = 64
 SCHEME_CHARS_MAX: Final = 24
 KINDS_MAX: Final = 8
 PLACES_MAX: Final = 128
-"""Institutions whose facts count, and those that admit people."""
+"""The maximum number of confirming institutions, and of admitting institutions, per programme."""
 TIMES_MAX: Final = 1_000
 LISTED_MAX: Final = 256
-"""Programmes in the list of all. When it is full, whoever has most of them makes room."""
+"""The size of the programme list. When it is full, the owner with the most entries loses one."""
 OWN_MAX: Final = 16
-"""Of one institution, in this list."""
+"""The maximum number of listed programmes per institution."""
 LIFETIME_MS_MAX: Final = 10 * 366 * DAY_MS
 CONFIRMED_MS: Final = 366 * DAY_MS
-"""So long somebody can earn by what was confirmed at a desk."""
+"""How long a confirmed attendance can be claimed."""
 MADE_OF_IT_MS: Final = 30 * DAY_MS
-"""So long a voucher can be made of what was earned. Clients do both at once."""
+"""How long an earned reward can be converted to a voucher. Clients do both in one transaction."""
 CLEARED_MAX: Final = 64
 CLEAR_WEIGHT: Final = 40
 
 _MEMBER: Final = Tag("consilium/rewards/member/1")
 
-MONEY: Final = fields.Why("how much there is for what: every node holds people and programme to it")
-EARNED_SUM: Final = fields.Why("how much a member earned in a year: every node refuses more")
-OFTEN: Final = fields.Why("how often a member earned in a year: every node refuses more")
-MARK: Final = fields.Why(
-    "made of an official number by several institutions together: nobody alone can tell whose it is"
+MONEY: Final = fields.Why(
+    "a reward's amount or limit, which every node enforces for members and the programme"
 )
-MEMBER: Final = fields.Why("a pseudonym for this programme alone: what one person earns has a limit")
+EARNED_SUM: Final = fields.Why("a member's total for the year, so that every node can enforce the limit")
+OFTEN: Final = fields.Why(
+    "a member's number of rewards in the year, so that every node can enforce the limit"
+)
+MARK: Final = fields.Why(
+    "a hash of a national identifier, computed jointly so that no single institution can tell whose it is"
+)
+MEMBER: Final = fields.Why("a pseudonym for this programme only, needed to enforce the limits per person")
 
 Amount = Annotated[int, msgspec.Meta(ge=1, le=codec.UINT_MAX), MONEY]
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX), fields.PUBLISHED]
 FactName = Annotated[
     str,
     msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX),
-    fields.Why("for what people earn: every node checks that it came"),
+    fields.Why("the kind of activity that is rewarded, which every node verifies"),
 ]
 Scheme = Annotated[str, msgspec.Meta(min_length=1, max_length=SCHEME_CHARS_MAX), fields.PUBLISHED]
 Institutions = Annotated[
     list[codec.Bytes16],
     msgspec.Meta(min_length=1, max_length=PLACES_MAX),
-    fields.Why("whose word counts: institutions act in the open"),
+    fields.Why("the institutions that the programme trusts, which act publicly"),
 ]
 Mark = Annotated[codec.Bytes16, MARK]
 Member = Annotated[codec.Bytes16, MEMBER]
@@ -92,8 +96,7 @@ Member = Annotated[codec.Bytes16, MEMBER]
 
 
 class Kind(codec.Wire, frozen=True):
-    """For a fact of this kind there is `amount`, at most `times_max` times a year for each member, and again after
-    `again_ms` at the earliest."""
+    """The reward for one kind of fact: `amount`, at most `times_max` times a year per member and `again_ms` apart."""
 
     fact: FactName
     amount: Amount
@@ -102,9 +105,11 @@ class Kind(codec.Wire, frozen=True):
 
 
 class Open(codec.Wire, frozen=True):
-    """`rewards.open`: by an institution, the rules of its programme of this name: what `seers` have seen counts, and
-    `admitters` admit people. A member earns at most `year_max` in a year. `scheme` is the official number that is asked
-    for, if one is. Said again, with other rules from then on; what number is asked for stays."""
+    """`rewards.open`: an institution creates its programme of this name, or replaces its rules from now on.
+
+    `seers` confirm activities and `admitters` admit members. A member earns at most `year_max` per year. `scheme`
+    is the required type of national identifier, if any, and cannot be changed.
+    """
 
     name: Name
     currency: Annotated[codec.Bytes16, MONEY]
@@ -117,9 +122,11 @@ class Open(codec.Wire, frozen=True):
 
 
 class Admit(codec.Wire, frozen=True):
-    """`rewards.admit`: by an institution that admits people, somebody with a member key of their own. `mark` is of
-    their official number, where the programme asks for one: it is there once. `instead` says that the person has lost
-    the key, and this one takes its place: what they earned stays counted."""
+    """`rewards.admit`: an admitting institution adds a member.
+
+    `mark` is the keyed hash of their national identifier, if one is required, and must be unique. With `instead`,
+    this key replaces the person's lost one, and their earlier rewards still count towards the limits.
+    """
 
     programme: fields.Id
     member: Member
@@ -128,16 +135,20 @@ class Admit(codec.Wire, frozen=True):
 
 
 class Confirm(codec.Wire, frozen=True):
-    """`rewards.confirm`: by an institution, that somebody did what it sees at its own desk, such as keeping an
-    appointment. Who has the secret of `key` earns by it, once."""
+    """`rewards.confirm`: an institution confirms an activity in person, such as a kept appointment.
+
+    The holder of the private half of `key` can claim one reward for it.
+    """
 
     key: fields.SigningKey
 
 
 class Earn(codec.Wire, frozen=True):
-    """`rewards.earn`: by a member, handed in by anybody. `seer` has seen what `key` was made for. `voucher` and
-    `voucher_key` are what the money becomes, by `accounts.grant` behind this; until then, said again, it changes
-    nothing. `word` is the member key's, over all but both signatures; `act` is the word of `key`, over all but itself.
+    """`rewards.earn`: a member claims a reward. Anyone can relay the claim.
+
+    `seer` confirmed the activity of `key`. A following `accounts.grant` creates the voucher from `voucher` and
+    `voucher_key`; until then, repeating the claim has no effect. `word` is the member key's signature over the body
+    without either signature, and `act` is the signature of `key` over everything except itself.
     """
 
     fact: FactName
@@ -151,7 +162,7 @@ class Earn(codec.Wire, frozen=True):
 
 
 class Clear(codec.Wire, frozen=True):
-    """`rewards.clear`: by anybody, once a programme has ended: who its members were leaves the state."""
+    """`rewards.clear`: anyone deletes memberships from state after their programme has ended."""
 
     members: Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=CLEARED_MAX), fields.NAMED]
 
@@ -160,7 +171,7 @@ class Clear(codec.Wire, frozen=True):
 
 
 class RewardRules(codec.Wire, frozen=True):
-    """The rules of a programme, which is the key."""
+    """A programme's rules, keyed by its id."""
 
     owner: fields.Who
     name: Name
@@ -174,7 +185,7 @@ class RewardRules(codec.Wire, frozen=True):
 
 
 class Listed(codec.Wire, frozen=True):
-    """A programme in the list of all."""
+    """An entry in the list of programmes."""
 
     programme: fields.Id
     owner: fields.Who
@@ -182,13 +193,13 @@ class Listed(codec.Wire, frozen=True):
 
 
 class Programmes(codec.Wire, frozen=True):
-    """Those that run, oldest first: people who look for one must not search."""
+    """The list of active programmes, oldest first, so that clients need not search for them."""
 
     listed: Annotated[list[Listed], msgspec.Meta(max_length=LISTED_MAX), fields.PARTS]
 
 
 class Times(codec.Wire, frozen=True):
-    """How often a member earned by a kind of fact this year, and when the last time was."""
+    """How often a member was rewarded for one kind of fact this year, and when they last were."""
 
     fact: FactName
     count: Annotated[codec.Uint, OFTEN]
@@ -196,7 +207,7 @@ class Times(codec.Wire, frozen=True):
 
 
 class Membership(codec.Wire, frozen=True):
-    """Somebody who was admitted, under their member key. `total` and `times` are of this `year`."""
+    """A member's state, keyed by their member id. `total` and `times` refer to `year`."""
 
     programme: fields.Id
     by: fields.Who
@@ -207,131 +218,132 @@ class Membership(codec.Wire, frozen=True):
 
 
 class Marked(codec.Wire, frozen=True):
-    """Whose mark it is."""
+    """The member that a national identifier's keyed hash belongs to."""
 
     member: Member
 
 
 class ProgrammeOpened(codec.Wire, frozen=True):
-    """The data of `rewards.opened`, which is about a programme and its owner."""
+    """The data of `rewards.opened`, whose subjects are the programme and its owner."""
 
     until_ms: fields.Instant
 
 
 class Admitted(codec.Wire, frozen=True):
-    """The data of `rewards.admitted`, which is about a programme, a member, and who admitted them."""
+    """The data of `rewards.admitted`, whose subjects are the programme, the member and the admitting institution."""
 
     instead: Annotated[bool, fields.CLOSED]
 
 
 class Earned(codec.Wire, frozen=True):
-    """The data of `rewards.earned`, which is about a member, a programme, and what the member did it by: so much
-    becomes this voucher."""
+    """The data of `rewards.earned`, whose subjects are the member, the programme and the activity."""
 
     fact: FactName
     amount: Amount
     voucher: fields.Id
 
 
-# --- refusals -------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 ADMITTED_ALREADY: Final = Refusal(
     "rewards.admitted_already",
-    "This person is a member already, by this key or by their official number.",
-    "They earn with the member code that they have. Where it is lost, admit them with another one in its place.",
+    "This member key or national identifier already belongs to a member of the programme.",
+    "They should use their existing member code. If it is lost, replace it with `consilium rewards admit "
+    "--instead`.",
 )
 BAD_RULES: Final = Refusal(
     "rewards.bad_rules",
-    "The rules end in the past or too far ahead, name a kind twice, or ask for another official number than before.",
-    "Correct them. For another official number begin another programme.",
+    "The programme's end is in the past or too far ahead, an activity is listed twice, or the identifier "
+    "type has changed.",
+    "Correct the rules. To require a different national identifier, open a new programme.",
 )
 CONFIRMED_ALREADY: Final = Refusal(
     "rewards.confirmed_already",
-    "This was confirmed before.",
-    "Each code is for one person and one appointment: make another.",
+    "This attendance code has already been confirmed.",
+    "Create a new code for each person and appointment.",
 )
 ENOUGH: Final = Refusal(
     "rewards.enough",
-    "This member has earned as much, or as often, as the programme allows in a year.",
-    "Earn it next year (the year of UTC), while what was seen still counts.",
+    "This member has reached the programme's yearly limit for the amount or number of rewards.",
+    "Claim it in the next calendar year (UTC), if the activity's confirmation is still valid then.",
 )
 NO_ADMITTER: Final = Refusal(
     "rewards.no_admitter",
-    "The programme does not let this institution admit people.",
-    "`consilium rewards show` lists those that do. The programme's owner can add you.",
+    "This institution is not allowed to admit members to the programme.",
+    "`consilium rewards show` lists the institutions that are. The programme's owner can add yours.",
 )
 NO_MEMBER: Final = Refusal(
     "rewards.no_member",
-    "Nobody was admitted with this member code, or another one took its place.",
-    "Have yourself admitted: show the code that begins with JOIN at an institution of the programme.",
+    "This member code has not been admitted to a programme, or has been replaced.",
+    "To join, show your code that begins with JOIN at one of the programme's institutions.",
 )
 NOT_REWARDED: Final = Refusal(
     "rewards.not_rewarded",
-    "The programme does not reward this, or not at this institution.",
-    "`consilium rewards show` says what it rewards, and where.",
+    "The programme does not reward this activity, or does not accept this institution's confirmation.",
+    "`consilium rewards show` lists the rewarded activities and the institutions that confirm them.",
 )
 NOT_SEEN: Final = Refusal(
     "rewards.not_seen",
-    "It was not seen yet, or it was rewarded already.",
-    "Each visit or vaccination earns once. Look at what you earned: `consilium rewards mine`.",
+    "The activity has not been confirmed yet, or its reward has already been claimed.",
+    "Each visit or vaccination earns one reward. See your rewards with `consilium rewards mine`.",
 )
 NUMBER_ASKED: Final = Refusal(
     "rewards.number_asked",
-    "The programme asks for an official number and none was given, or it asks for none.",
-    "`consilium rewards show` says which number it asks for.",
+    "The programme requires a national identifier and none was given, or one was given that it does not use.",
+    "`consilium rewards show` says which identifier it requires.",
 )
 OVER: Final = Refusal(
     "rewards.over",
     "The programme has ended.",
-    "What was earned before can still be spent, as long as the voucher lasts.",
+    "You can still spend the vouchers that you have earned, until they expire.",
 )
 STILL_RUNS: Final = Refusal(
     "rewards.still_runs",
-    "The programme has not ended, and its members still earn.",
-    "Clear them after its end: `consilium rewards show` says when that is.",
+    "The programme's memberships cannot be cleared, because it has not ended.",
+    "Clear them after the end date, which `consilium rewards show` gives.",
 )
 TOO_SOON: Final = Refusal(
     "rewards.too_soon",
-    "The programme rewards this again only after some time.",
-    "The message says from when on. Until then it is not lost.",
+    "It is too soon after your last reward for this activity.",
+    "Claim it again from the time given in the message. The reward is not lost.",
 )
 TOO_MANY: Final = Refusal(
     "rewards.too_many",
-    "The institution has 16 programmes of rewards already that run.",
-    "Wait until one has ended, or give one that there is other rules.",
+    "The institution already has 16 active reward programmes.",
+    "Wait until one ends, or change the rules of an existing one.",
 )
 UNKNOWN: Final = Refusal(
     "rewards.unknown",
-    "There is no such programme of rewards.",
-    "`consilium rewards list` shows those that there are.",
+    "This reward programme does not exist.",
+    "List the programmes with `consilium rewards list`.",
 )
 
 PROGRAMMES: Final = application_slot("rewards", "programmes", (ID_BYTES,), RewardRules, 8 * 1024)
 LISTED: Final = application_slot("rewards", "listed", (), Programmes, 16 * 1024)
 MEMBERS: Final = application_slot("rewards", "members", (ID_BYTES,), Membership, 3 * 1024)
 MARKS: Final = application_slot("rewards", "marks", (ID_BYTES, ID_BYTES), Marked, 24)
-"""By programme and mark."""
+"""Keyed by programme and the national identifier's keyed hash."""
 OPENED: Final = EventKind("rewards.opened", ProgrammeOpened)
 ADMITTED: Final = EventKind("rewards.admitted", Admitted)
 PAID: Final = EventKind("rewards.earned", Earned)
 KEPT: Final = FactKind("rewards.kept")
-"""That an institution saw it at its desk; about a key, as `kernel.earning` has it."""
+"""An attendance that an institution confirmed in person. Its subject is a key, as defined in `kernel.earning`."""
 CONFIRMED: Final = FactKind("rewards.confirmed")
-"""That an institution said so, which stays when somebody has earned by it. It is about no key: nobody earns by this."""
+"""A record that prevents a second confirmation after the reward is claimed. It cannot earn a reward itself."""
 EARNED: Final = FactKind("rewards.earned")
-"""That somebody earned something; about a `grant` of `kernel.earning`, in the programme's name."""
+"""An earned reward. The programme is its maker, and its subject is a `grant` of `kernel.earning`."""
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def member_of(key: bytes) -> bytes:
-    """What a member is called (16 bytes), by their key."""
+    """Derive the 16-byte member id from a member's public key."""
     return bytes(_MEMBER.digest(key)[:ID_BYTES])
 
 
 def this_year(known: Membership, time_ms: int) -> Membership:
-    """A membership as it counts at that block time: a new year begins with nothing earned."""
+    """Return a membership as of a block time, with its totals reset if a new year has begun."""
     year = day_of(time_ms).year
     if known.year == year:
         return known
@@ -351,7 +363,7 @@ def _open(body: Open, context: OperationContext) -> None:
     if not context.time_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise BAD_RULES(f"until {body.until_ms} ms")
     if len(dict.fromkeys(one.fact for one in body.kinds)) < len(body.kinds):
-        raise BAD_RULES("a kind of fact stands there twice")
+        raise BAD_RULES("a kind of fact is listed twice")
     rules = RewardRules(
         owner=context.sender,
         name=body.name,
@@ -381,9 +393,9 @@ def _admit(body: Admit, context: OperationContext) -> None:
     if body.mark is not None:
         marked = MARKS.get(state, body.programme, body.mark)
         if marked is not None and not body.instead:
-            raise ADMITTED_ALREADY("by their official number")
+            raise ADMITTED_ALREADY("with this national identifier")
         if marked is None and body.instead:
-            raise NO_MEMBER("nobody was admitted with this number")
+            raise NO_MEMBER("no member has this national identifier")
         if marked is not None:
             before = _member(marked.member, context)
             membership = msgspec.structs.replace(before, by=context.sender)
@@ -416,7 +428,7 @@ def _earn(body: Earn, context: OperationContext) -> None:
     programme, about = membership.programme, about_key(body.key)
     earned = grant(programme, rules.currency, body.voucher, body.voucher_key, kind.amount)
     if EARNED.stands(context.state, context.time_ms, programme, earned):
-        return  # somebody handed this in alone, without what makes the voucher of it
+        return  # the claim was already submitted without the operation that creates the voucher
     FactKind(kind.fact).use_up(context, body.seer, about, NOT_SEEN)
     MEMBERS.put(context.state, _counted(membership, kind, rules, context), member)
     EARNED.make(context, earned, context.time_ms + MADE_OF_IT_MS, NOT_SEEN, maker=programme)
@@ -435,7 +447,7 @@ def _clear(body: Clear, context: OperationContext) -> None:
         context.state.delete(MEMBERS.key(member))
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _list(new: Listed, context: OperationContext) -> None:
@@ -445,13 +457,14 @@ def _list(new: Listed, context: OperationContext) -> None:
     owners = Counter(one.owner for one in others)
     if owners[new.owner] >= OWN_MAX:
         raise TOO_MANY(f"there are {owners[new.owner]}")
-    if len(others) >= LISTED_MAX:  # nobody fills it for others, and what is not listed goes on all the same
-        others.remove(max(others, key=lambda one: owners[one.owner]))  # of equals the oldest
+    # evict, so that no owner can fill the list; an unlisted programme still runs
+    if len(others) >= LISTED_MAX:
+        others.remove(max(others, key=lambda one: owners[one.owner]))  # the oldest among ties
     LISTED.put(context.state, Programmes([*others, new]))
 
 
 def _counted(before: Membership, kind: Kind, rules: RewardRules, context: OperationContext) -> Membership:
-    """The membership with one more. Raises where it would be too much, too often or too soon."""
+    """Return the membership with one more reward. Raises an error if that exceeds a limit or comes too soon."""
     known = this_year(before, context.time_ms)
     own = next((one for one in known.times if one.fact == kind.fact), None)
     count = 0 if own is None else own.count

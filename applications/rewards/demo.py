@@ -1,4 +1,4 @@
-"""`consilium demo rewards`: a fund keeps its promise, an appointment earns once, and a voucher has its places."""
+"""`consilium demo rewards`: a reserved budget, one reward per appointment, and vouchers for approved places."""
 
 from __future__ import annotations
 
@@ -27,41 +27,41 @@ REWARD: Final = 5_00
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo, printing each step after it has happened."""
     sessions, teller = stage.sessions, stage.teller
     fund, clinic, pharmacy, bank = sessions
     programme = programme_of(fund.identity, NAME)
-    teller.heading("A fund makes a promise that it cannot take back")
+    teller.heading("A fund reserves money that it cannot take back")
     await _fund(sessions)
-    there = await client.programme(bank, programme)  # whose node has the payment
+    there = await client.programme(bank, programme)  # the bank's node has already seen the payment
     if there is None or there.budget is None:
-        raise Refused("demo.failed", "nobody rewards anything")
+        raise Refused("demo.failed", "the programme was not found")
     teller.tell(
-        f"{INSTITUTIONS[FUND]} gives {written(REWARD, there.budget)} for each appointment that somebody kept, to be "
-        f"spent at {INSTITUTIONS[PHARMACY]}. It set {written(there.budget.left, there.budget)} aside. Until the "
-        "programme's end that money is for people, and for nobody else. Every node sees to it."
+        f"{INSTITUTIONS[FUND]} pays {written(REWARD, there.budget)} for each kept appointment, to be spent "
+        f"at {INSTITUTIONS[PHARMACY]}. It has set {written(there.budget.left, there.budget)} aside. Until "
+        "the programme ends, every node ensures that this money is used only for rewards."
     )
 
-    teller.heading("Who comes earns, from home")
+    teller.heading("A patient attends, and claims her reward from home")
     me = codes.new_member()
     await client.admit(clinic, programme, codes.read_card(me.card))
     first, second = codes.new_kept(), codes.new_kept()
     await client.confirm(clinic, [codes.read_kept(one).public for one in (first, second)])
     teller.tell(
-        f"{PATIENT}, an invented patient, made a code for herself, which nobody else has. {INSTITUTIONS[CLINIC]} "
-        "admitted her, and gave her this when she came:"
+        f"{PATIENT}, a fictional patient, created her own secret member code. {INSTITUTIONS[CLINIC]} "
+        "admitted her, and gave her this attendance code at her appointment:"
     )
     teller.row(first)
     home = demo_actors.visitor(clinic)
     reward = await client.earn(home, me, codes.read_kept(first))
-    teller.tell("At home she types it, with her own code. She has no account, and gets a voucher:")
+    teller.tell("At home she enters both codes. She needs no account, and receives a voucher:")
     teller.row(reward.code)
-    teller.tell("Somebody else has a photo of the clinic's paper, and a membership:")
+    teller.tell("Another member tries to claim with a photo of her attendance code:")
     other = codes.new_member()
     await client.admit(clinic, programme, other.id)
     await stage.refused(client.earn(home, other, codes.read_kept(first)), *EXPECTED_ERRORS)
 
-    teller.heading("It is spent where the fund said")
+    teller.heading("The voucher is valid only at approved places")
     take: TakeVoucher = plugins.offered("take")
     teller.tell(f"She shows the voucher at {INSTITUTIONS[BANK]}:")
     await stage.refused(take(bank, reward.code), *EXPECTED_ERRORS)
@@ -69,12 +69,12 @@ async def tell(stage: Stage) -> None:
     teller.answer(f"{INSTITUTIONS[PHARMACY]} takes it", True)
     left = await client.programme(clinic, programme)
     if left is None or left.budget is None or left.budget.left != BUDGET - REWARD:
-        raise Refused("demo.failed", "the programme has another sum left")
-    teller.tell(f"{written(left.budget.left, left.budget)} are left for others who come.")
+        raise Refused("demo.failed", "the programme's remaining budget is wrong")
+    teller.tell(f"{written(left.budget.left, left.budget)} remain for other members.")
 
 
 async def _fund(sessions: Sequence[Session]) -> None:
-    """The bank stands for dollars, and the fund sets some aside for people."""
+    """Issue dollars from the bank, open the programme and pay in its budget."""
     fund, clinic, pharmacy, bank = sessions
     issue: Issue = plugins.offered("issue")
     pay: Payments = plugins.offered("payments")

@@ -1,4 +1,4 @@
-"""What clients of rewards refuse beside the contract."""
+"""Client-side errors of the rewards application."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from consilium.contracts.api import Refusal, declared
 
 BAD_CODE: Final = Refusal(
     "rewards.bad_code",
-    "This is not the code that is asked for, or a letter of it is wrong.",
-    "Type it as it was shown, with the word in front: MEMBER is your own, JOIN is for who admits you, KEPT is for who "
-    "came.",
+    "This is the wrong type of code, or it contains a typing error.",
+    "Type it exactly as shown, including the first word: MEMBER for your secret code, JOIN for your card, "
+    "or KEPT for an attendance code.",
 )
 NO_BUDGET: Final = Refusal(
     "rewards.no_budget",
-    "The programme has rules, and no money that people can earn.",
-    "Its owner opens it again with `--at`, and pays into it: `consilium accounts transfer --programme`.",
+    "The programme has no budget reserved for rewards.",
+    "Its owner must open it again with `--at` and fund it with `consilium accounts transfer --programme`.",
 )
 NOTHING_TO_EARN_BY: Final = Refusal(
     "rewards.nothing_to_earn_by",
-    "No application knows this code or file as something that people earn by.",
-    "Give the code of a kept appointment or a visit, or the file of a vaccination certificate, as you got it.",
+    "This code or file is not recognised as proof of an activity that can be rewarded.",
+    "Use the code of an appointment or visit, or a vaccination certificate file, exactly as you received it.",
 )
 WRONG_NUMBER: Final = Refusal(
     "rewards.wrong_number",
-    "The programme asks for another kind of official number, and one person is to have one membership.",
-    "`consilium rewards show` says which. Type it with its kind in front, such as `us-ssn:`.",
+    "The programme requires a different type of national identifier to prevent duplicate memberships.",
+    "`consilium rewards show` says which type. Type the identifier with its prefix, such as `us-ssn:`.",
 )
 
 REFUSALS: Final = declared(BAD_CODE, NO_BUDGET, NOTHING_TO_EARN_BY, WRONG_NUMBER)

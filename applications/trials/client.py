@@ -1,14 +1,14 @@
-"""Trials with people: a function for each operation.
+"""Client functions for the operations of a clinical trial.
 
-    slip = slips.new()                                                          # the participant's
-    await client.consent(site, slip.consent(chain_id, trial, site.identity, 1, until_ms=soon))
-    await client.enrol(site, slip.participant)
-    await client.randomise(site, slip.participant)
+    own = participant_key.new()  # the participant's code
+    await client.consent(site, own.consent(chain_id, trial, site.identity, 1, until_ms=soon))
+    await client.enrol(site, own.participant)
+    await client.randomise(site, own.participant)
     await client.assign(keeper, trial)
-    arm = await keeping.arm(pharmacy, slip.participant)
+    arm = await unblinded.arm(pharmacy, own.participant)
 
-What is looked up stands in `looking`; data is entered by `entering`, and an emergency desk opens the blind by
-`emergency`. Each act is certified when it returns. Where an answer was lost, the same call says what stands already.
+Queries are in `queries`, data entry in `data_entry`, and emergency unblinding in `emergency`. Each function returns
+once its operation is certified. If a response is lost, repeating the call reports what is already recorded.
 """
 
 from __future__ import annotations
@@ -88,8 +88,12 @@ async def begin(
     apart: Sequence[Apart] = (),
     identifier: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Begin a trial, as its sponsor. Returns its id (16 bytes). Raises Refused `trials.unknown` for a trial in `apart`
-    that does not exist: it would keep nobody out, and cannot be changed."""
+    """Create a trial as its sponsor, and return its 16-byte id and the transaction.
+
+    Raises:
+        Refused: `trials.unknown` if a trial in `apart` does not exist, because that exclusion would have no effect
+            and could not be corrected.
+    """
     for other in apart:
         if await session.state(trial.TRIALS, other.trial) is None:
             raise trial.UNKNOWN(f"trial {other.trial.hex()}")
@@ -99,20 +103,22 @@ async def begin(
 
 
 async def admit(session: Session, which: bytes, site: bytes, dispenser: bytes | None = None) -> Committed:
-    """Let a site take part; `dispenser` is told its people's arms, by default the site itself."""
+    """Add a site to a trial. `dispenser`, by default the site itself, receives its participants' allocations."""
     return await _act(session, "admit", trial.Admit(which, site, dispenser or site))
 
 
 async def dismiss(session: Session, which: bytes, site: bytes) -> Committed:
-    """Let a site enrol nobody any more."""
+    """Close a site to new enrolment."""
     return await _act(session, "dismiss", trial.Dismiss(which, site))
 
 
 async def submit(
     session: Session, which: bytes, paper: documents.Kind, content: bytes, media_type: MediaType = TEXT
 ) -> tuple[int, Committed]:
-    """Give the ethics committee the next version of the form, which is published by that, or of the protocol, which is
-    not. Returns its number. Raises Refused `trials.not_next` where the newest version is the very same."""
+    """Submit the next version of the consent form or protocol to the ethics committee, and return its number.
+
+    A form is published and a protocol is not. Raises `trials.not_next` if the latest version is identical.
+    """
     course = await queries.course(session, which)
     if paper == "form":
         version = course.drafts + 1
@@ -126,14 +132,14 @@ async def submit(
         if paper == "protocol":
             same = publishing.protocol_digest(session.identity, version - 1, media_type, content)
         if newest.document == same:
-            raise documents.NOT_NEXT(f"{paper} {version - 1} is this very file")
+            raise documents.NOT_NEXT(f"{paper} {version - 1} is identical to this file")
     return version, await _act(session, "submit", documents.Submit(which, paper, version, document))
 
 
 async def enforce(
     session: Session, which: bytes, version: int, *, from_ms: int = 0, again_by_ms: int | None = None
 ) -> Committed:
-    """Put an approved form in force, now or later, and say by when those sign it who signed an older one."""
+    """Make an approved consent form current from `from_ms`, with an optional deadline for re-consent."""
     return await _act(session, "enforce", documents.Enforce(which, version, from_ms, again_by_ms))
 
 
@@ -144,27 +150,29 @@ async def register(
     outcomes: Sequence[str],
     media_type: MediaType = "application/json",
 ) -> Committed:
-    """Publish what is registered of the trial, with the texts of its primary outcomes."""
+    """Publish the trial's registration, with the texts of its primary outcomes."""
     document = await publishing.publish(session, "registration", content, media_type)
     body = documents.Register(which, document, documents.outcomes_of(list(outcomes)))
     return await _act(session, "register", body)
 
 
 async def plan(session: Session, which: bytes, content: bytes) -> Committed:
-    """Say which plan of the analysis is the final one: of the file, the ledger has a hash."""
+    """Record the hash of the final statistical analysis plan."""
     return await _act(session, "plan", data.Plan(which, sha256(content).digest()))
 
 
 async def lock(session: Session, which: bytes) -> Committed:
-    """Lock the data of all sites, for good."""
+    """Lock the data of all sites permanently."""
     return await _act(session, "lock", data.Lock(which))
 
 
 async def report(
     session: Session, which: bytes, content: bytes, outcomes: Sequence[str], media_type: MediaType = TEXT
 ) -> Committed:
-    """Publish results, with the texts of the primary outcomes that they answer. What is refused is not
-    published."""
+    """Publish results with the texts of their primary outcomes.
+
+    The checks run first, so a rejected report stays private.
+    """
     asked = documents.outcomes_of(list(outcomes))
     known = await queries.look(session, which)
     if known.trial.owner != session.identity:
@@ -179,15 +187,17 @@ async def report(
 async def alert(
     session: Session, which: bytes, *, fatal: bool, reaction: bytes | None = None
 ) -> tuple[bytes, Committed]:
-    """Enter that an unexpected serious reaction became known, fatal or threatening a life, or not. Returns its id: the
-    report is due in 7 or 15 days."""
+    """Record an unexpected serious adverse reaction and return its id.
+
+    Its report is due in 7 days if it was `fatal` or life-threatening, and otherwise in 15.
+    """
     made = reaction or new_id()
     body = data.Alert(which, made, DAYS_IF_FATAL if fatal else DAYS)
     return made, await _act(session, "alert", body)
 
 
 async def notify(session: Session, reaction: bytes, text: str) -> Committed:
-    """Report a reaction to the ethics committee, or what became of it. Raises Refused `trials.bad_text`."""
+    """Send the ethics committee a report or follow-up on a reaction. Raises `trials.bad_text` for invalid text."""
     require_text("the report", text, REPORT_CHARS_MAX)
     known = await session.state(data.REACTIONS, reaction)
     if known is None:
@@ -201,12 +211,12 @@ async def notify(session: Session, reaction: bytes, text: str) -> Committed:
 
 
 async def approve(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
-    """Approve a version of protocol or form."""
+    """Approve a version of the protocol or consent form."""
     return await _act(session, "approve", documents.Approve(which, paper, version))
 
 
 async def revoke(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
-    """Take an approval back: nobody is enrolled by it any more."""
+    """Revoke an approval, so that no participant can be enrolled under that version."""
     return await _act(session, "revoke", documents.Revoke(which, paper, version))
 
 
@@ -214,29 +224,37 @@ async def revoke(session: Session, which: bytes, paper: documents.Kind, version:
 
 
 async def consent(session: Session, signed: Carried[participants.Consent]) -> Committed:
-    """Hand in what a participant signed (`slip.Slip.consent`): the first time as their site. Raises Refused
-    `carried.*`, `trials.*`."""
+    """Submit a participant's signed consent. Only their site can submit the first one.
+
+    Raises:
+        Refused: `carried.*` or `trials.*`.
+    """
     await _rehearse(session, "consent", signed.body)
     return await _hand_in(session, signed)
 
 
 async def leave(session: Session, signed: Carried[participants.Leave]) -> Committed:
-    """Hand in that a participant leaves (`slip.Slip.leave`), as any member."""
+    """Relay a participant's signed withdrawal. Any network member can do this."""
     await _rehearse(session, "leave", signed.body)
     return await _hand_in(session, signed)
 
 
 async def discharge(session: Session, participant: bytes) -> Committed:
-    """End somebody's part, as their site."""
+    """Withdraw a participant, as their site."""
     return await _act(session, "discharge", participants.Discharge(participant))
 
 
 async def enrol(
     session: Session, participant: bytes, tag: Tagger | None = None, *, protocol: int | None = None
 ) -> Committed:
-    """Enrol who has consented, by the approved protocol or the version that is named. `tag` makes tags of their
-    official number (`numbers.tagger`), with which trials are asked that exclude this one. Raises Refused
-    `trials.elsewhere`."""
+    """Enrol a participant who has consented, under the approved protocol or the given version.
+
+    `tag` (from `national_identifiers.tagger`) computes tags of their national identifier, which are checked against
+    the trials that exclude this one.
+
+    Raises:
+        Refused: `trials.elsewhere` if they are in such a trial.
+    """
     one = await queries.participant(session, participant)
     known = await queries.look(session, one.trial)
     made, others = None, []
@@ -244,12 +262,12 @@ async def enrol(
         others = await national_identifiers.excluding(session, one.trial, known.trial)
         await national_identifiers.require_apart(session, others, tag, await session.tip_ms())
         made = await tag(one.trial)
-    newest = max(1, known.course.protocols)  # where none is approved the ledger says so
+    newest = max(1, known.course.protocols)  # if none is approved, the ledger reports that
     body = participants.Enrol(participant, protocol or known.course.protocol or newest, made)
     await _rehearse(session, "enrol", body)
     done = await _act(session, "enrol", body)
     if tag is not None and others:
-        # Somebody may have been enrolled elsewhere at the same moment: whoever was second gives way.
+        # The person may have been enrolled elsewhere concurrently. The later enrolment is withdrawn.
         try:
             await national_identifiers.require_apart(
                 session, others, tag, done.time_ms, before_ms=done.time_ms
@@ -262,13 +280,16 @@ async def enrol(
 
 
 async def randomise(session: Session, participant: bytes, stratum: int = 0) -> Committed:
-    """Give an enrolled participant the next place of their stratum."""
+    """Give an enrolled participant the next position in their stratum's allocation list."""
     return await _act(session, "randomise", randomisation.Randomise(participant, stratum))
 
 
 async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
-    """Hand in what a site's book has and the ledger has not: once a day, say. Nothing is lost where it breaks off.
-    Raises Refused `trials.bad_book` for an older copy of the book."""
+    """Submit the entries of a site's log that are not yet on the ledger. It is safe to retry after a failure.
+
+    Raises:
+        Refused: `trials.bad_book` if the log is an outdated copy.
+    """
     known = await queries.look(session, which)
     readers = [known.trial.owner, session.identity]
     readers += [known.trial.drawing.monitors] if known.trial.drawing else []
@@ -278,7 +299,8 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
         raise BAD_BOOK(
             f"the ledger has {site.entries} entries, and {book.path} {len(book.entries)}: an older copy?"
         )
-    if kept := book.batches.get(site.batches):  # it was entered, and perhaps not left
+    # the batch was committed, but its private data may not have been stored
+    if kept := book.batches.get(site.batches):
         place = which + session.identity + place_of(kept.number)
         await private_data.leave(session, (), data.DATA_LETTER, place, kept.sealed)
     number, entered = site.batches, site.entries
@@ -305,17 +327,17 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
 
 
 async def _require_of(session: Session, which: bytes, book: Book, entered: int) -> None:
-    """With the book of another trial, this sponsor would be given that one's data."""
+    """Reject the log of another trial, which would disclose that trial's data to this sponsor."""
     ids = list({one.participant for one in book.entries[entered:]})
     for one in await session.states(participants.PARTICIPANTS, ids) if ids else ():
         if one is not None and one.trial != which:
-            raise BAD_BOOK(f"{book.path} has data of trial {one.trial.hex()}: each trial has its own book")
+            raise BAD_BOOK(f"{book.path} has data of trial {one.trial.hex()}: each trial needs its own log")
 
 
 async def _batch(
     session: Session, readers: Sequence[bytes], number: int, left: Sequence[Entry], before: int
 ) -> Batch:
-    """As many entries as a letter holds."""
+    """Encrypt a batch of the pending entries, halving it until it fits the private data size limit."""
     count = min(len(left), data.ENTRIES_MAX)
     while True:
         try:
@@ -332,7 +354,7 @@ async def _batch(
 
 
 async def commit(session: Session, which: bytes) -> Committed:
-    """Give a seed, as one of the two institutions that the trial names. It follows from the wallet."""
+    """Commit to a randomisation seed derived from the wallet, as one of the trial's two seed providers."""
     drawn = trial.drawing_of((await queries.look(session, which)).trial)
     seed = unblinded.own_seed(session.wallet, which)
     sealed = await _seal(session, [drawn.keeper], SeedText(seed))
@@ -341,15 +363,18 @@ async def commit(session: Session, which: bytes) -> Committed:
 
 
 async def draw(session: Session, which: bytes) -> Committed:
-    """Make the list of both seeds, as its keeper, and commit to it."""
-    await _rehearse(session, "draw", randomisation.Draw(which, bytes(32)))  # says whose seed is missing
+    """Generate the allocation list from both seeds and commit to its root, as the unblinded statistician."""
+    await _rehearse(session, "draw", randomisation.Draw(which, bytes(32)))  # reports whose seed is missing
     arms = await unblinded.own_list(session, which)
     return await _act(session, "draw", randomisation.Draw(which, arms.root))
 
 
 async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) -> list[bytes]:
-    """Tell whom the trial names what everybody gets who was randomised since the last time, as the keeper; `again` for
-    those whose letter was lost. Returns whose arms were told."""
+    """Send new allocations to their pharmacies and the emergency service, as the unblinded statistician.
+
+    `again` lists participants whose allocation must be resent. Returns the participants whose allocations were
+    sent.
+    """
     known = await queries.look(session, which)
     desk = trial.drawing_of(known.trial).desk
     arms = await unblinded.own_list(session, which)
@@ -365,8 +390,7 @@ async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) ->
 
 
 async def unblind(session: Session, folder: Path) -> list[bytes]:
-    """Enter what the emergency desk opened, from its folder. Returns of whom; what is entered already is not entered
-    again."""
+    """Record the emergency unblindings from a folder on the ledger, and return the newly recorded participants."""
     entered: list[bytes] = []
     for one in await asyncio.to_thread(emergency.openings, folder):
         if await session.state(randomisation.OPENINGS, one.participant) is None:
@@ -378,7 +402,7 @@ async def unblind(session: Session, folder: Path) -> list[bytes]:
 
 
 async def interim(session: Session, which: bytes) -> Committed:
-    """Tell the monitors, and nobody else, all arms up to now, as the keeper."""
+    """Send all allocations so far to the monitors only, as the unblinded statistician."""
     known = await queries.look(session, which)
     monitors = trial.drawing_of(known.trial).monitors
     arms = await unblinded.own_list(session, which)
@@ -392,8 +416,10 @@ async def interim(session: Session, which: bytes) -> Committed:
 
 
 async def reveal(session: Session, which: bytes, seeder: bytes | None = None) -> Committed:
-    """Reveal the own seed; or as the keeper, that of an institution that does not. Then anybody checks the
-    randomisation (`keeping.check`)."""
+    """Reveal the session's seed or, as the unblinded statistician, that of a `seeder` who fails to.
+
+    With both seeds revealed, anyone can verify the randomisation (`unblinded.check`).
+    """
     whose = seeder or session.identity
     seed = unblinded.own_seed(session.wallet, which)
     if whose != session.identity:
@@ -402,27 +428,30 @@ async def reveal(session: Session, which: bytes, seeder: bytes | None = None) ->
     return await _act(session, "reveal", randomisation.Reveal(which, whose, seed))
 
 
-# --- finding people ---------------------------------------------------------------------------------------------------
+# --- recruitment ------------------------------------------------------------------------------------------------------
 
 
 async def count(session: Session, document: bytes, patients: Sequence[bytes]) -> tuple[int, Committed]:
-    """Say how many of these patients would fit whom a call looks for, among those who let this institution ask: at
-    least so many, and 0 for less than 11."""
+    """Publish a lower bound on how many of these patients are eligible and consent to research, or 0 if under 11."""
     call = await recruiting.call_of(session, document)
-    await _rehearse(session, "count", recruitment.Count(call.trial, document, 0))  # before any chart is read
+    # fail before any chart is read
+    await _rehearse(session, "count", recruitment.Count(call.trial, document, 0))
     least = recruitment.at_least(len(await recruiting.fitting_patients(session, call, patients)))
     return least, await _act(session, "count", recruitment.Count(call.trial, document, least))
 
 
 async def invite(session: Session, document: bytes, patients: Sequence[bytes], book: Book) -> int:
-    """Ask who of these patients fits, lets this institution ask, and was not asked for this trial before. Returns how
-    many: nobody else learns that. `book` is the trial's. Where it broke off, the same call goes on."""
+    """Invite the patients who are eligible, consent to research and have not been invited to this trial before.
+
+    Returns their number, which is not disclosed to others. `book` is the trial's site log. A repeated call resumes
+    after a failure.
+    """
     call = await recruiting.call_of(session, document)
-    await recruiting.send_last(session, call.trial, book)  # it was kept, and perhaps not sent
+    await recruiting.send_last(session, call.trial, book)  # it may have been saved but not sent
     made = new_id()
     body = recruitment.Invite(made, call.trial, document, recruiting.opening_key(made).public, bytes(32))
     await _rehearse(session, "invite", body)
-    # All charts are read each time: whom the ledger is asked about no more would be known as asked.
+    # Read every chart each time, because omitting a patient from the access requests would reveal their invitation.
     before = recruiting.asked_before(book)
     people = [one for one in await recruiting.fitting_patients(session, call, patients) if one not in before]
     for start in range(0, len(people) or 1, recruiting.PLACES_MAX):
@@ -435,8 +464,11 @@ async def invite(session: Session, document: bytes, patients: Sequence[bytes], b
 async def answer(
     session: Session, invited: Invited, reach: str | None, site: bytes | None = None
 ) -> Committed | None:
-    """Say yes to an invitation, with how a site can `reach` you; said again, it takes the place of what was said. None
-    is no: it takes a yes back, and else nothing is sent, so that nobody learns of it."""
+    """Accept an invitation with contact details in `reach`, replacing any earlier answer.
+
+    A `reach` of None declines. That withdraws an earlier acceptance, and otherwise sends nothing, so a refusal
+    leaves no trace.
+    """
     own, sealed = invited.own, None
     if reach is None:
         if invited.said is None or invited.said.sealed is None:
@@ -457,7 +489,7 @@ async def answer(
     return done
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 async def _act(session: Session, verb: str, body: codec.Wire) -> Committed:
@@ -470,8 +502,7 @@ async def _hand_in(session: Session, signed: Carried[Any]) -> Committed:
 
 
 async def _rehearse(session: Session, verb: str, body: codec.Wire) -> None:
-    """A refused transaction stands in the chain for good: what says something of a person, or a seed, is tried
-    first."""
+    """Dry-run an operation that carries personal data or a seed, because a rejected transaction stays in the chain."""
     operations = [registry.operation(f"trials.{verb}", body)]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
 
@@ -479,13 +510,13 @@ async def _rehearse(session: Session, verb: str, body: codec.Wire) -> None:
 async def _tell(
     session: Session, verb: str, body: codec.Wire, kind: Any, place: bytes, sealed: bytes
 ) -> Committed:
-    """An act, and the letter that it names."""
+    """Submit an operation and then store the private data that it refers to."""
     done = await _act(session, verb, body)
     await private_data.leave(session, (), kind, place, sealed)
     return done
 
 
 async def _seal(session: Session, readers: Sequence[bytes], text: codec.Wire) -> bytes:
-    """Raises ValueError where the text is too long."""
+    """Encrypt private data for these readers. Raises ValueError if it is too large."""
     found = [await session.identity_of(one) for one in dict.fromkeys(readers)]
     return await asyncio.to_thread(seal, [one.encryption_key for one in found], text)

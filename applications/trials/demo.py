@@ -1,5 +1,4 @@
-"""`consilium demo trials`: a consent, an arm that nobody could foresee, an emergency at night, and a check by
-anybody."""
+"""`consilium demo trials`: consent, concealed allocation, an emergency unblinding and public verification."""
 
 from __future__ import annotations
 
@@ -31,20 +30,21 @@ PAIN: Final = {"Ada": "4", "Ben": "6", "Cleo": "3", "Dan": "5"}
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo, printing each step after it has happened."""
     sessions, teller = stage.sessions, stage.teller
     sponsor, site, committee, _ = sessions
 
-    teller.heading("Who runs it, and who draws")
+    teller.heading("The trial's roles and its randomisation")
     trial = await _begin(sessions)
     teller.tell(
-        f"{INSTITUTIONS[SPONSOR]} begins a trial of two medicines. It and the {INSTITUTIONS[COMMITTEE]} commit a "
-        f"seed each. The {INSTITUTIONS[KEEPER]} is the one who gets both, makes the list of arms, and commits to it. "
-        "Nobody can change it from now on, and neither sponsor nor hospital can foresee an arm."
+        f"{INSTITUTIONS[SPONSOR]} starts a trial of two medicines. It and the {INSTITUTIONS[COMMITTEE]} each "
+        f"commit a random seed. The {INSTITUTIONS[KEEPER]} receives both, generates the allocation list and "
+        "commits to it. The list can no longer be changed, and neither the sponsor nor the hospital can "
+        "predict an arm."
     )
     own = participant_key.new()
     await stage.refused(client.consent(site, await _consent(site, own, trial, form=2)), *EXPECTED_ERRORS)
-    teller.tell("That was a form that nobody has approved.")
+    teller.tell("That consent was rejected because the ethics committee has not approved its form.")
 
     with tempfile.TemporaryDirectory() as folder:
         async with Book(Path(folder) / "north.book") as book:
@@ -53,7 +53,7 @@ async def tell(stage: Stage) -> None:
             await _leave(stage, book, slips)
             await client.record(site, trial, book)
 
-    teller.heading("The data is locked, then the arms are known, then there is a report")
+    teller.heading("Data lock, unblinding and the report")
     await client.register(sponsor, trial, b"{}", [OUTCOME])
     await client.lock(sponsor, trial)
     await stage.refused(client.reveal(sponsor, trial), *EXPECTED_ERRORS)
@@ -61,7 +61,7 @@ async def tell(stage: Stage) -> None:
     for session in (sponsor, committee):
         await client.reveal(session, trial)
     found = await unblinded.check(site, trial)
-    teller.tell("With both seeds anybody draws all arms again:")
+    teller.tell("With both seeds, anyone can verify the randomisation:")
     teller.answer(f"All {len(found.arms)} arms are those that follow from the seeds.", True)
     for row in await results.look(sponsor, trial):
         for arm, one in row.arms.items():
@@ -70,7 +70,7 @@ async def tell(stage: Stage) -> None:
         client.report(sponsor, trial, b"They sleep better.", ["Hours of sleep"]), *EXPECTED_ERRORS
     )
     await client.report(sponsor, trial, b"One of them helps more.", [OUTCOME])
-    teller.answer("The report answers the question that was registered.", True)
+    teller.answer("The report matches the registered primary outcome.", True)
 
 
 async def _begin(sessions: Sequence[Session]) -> bytes:
@@ -100,9 +100,9 @@ async def _enrol(stage: Stage, trial: bytes, book: Book) -> dict[str, Slip]:
         await data_entry.enter(site, book, own.participant, "pain", PAIN[name], by="Dr Lee")
     await client.assign(keeper, trial)
     stage.teller.tell(
-        "Each signs with a key that was made for this trial alone: no name, number or birthday is on the ledger. Each "
-        f"gets the next place of the list. The {INSTITUTIONS[KEEPER]} hands out the packs; {INSTITUTIONS[SITE]} is "
-        "told no arm:"
+        "Each signs with a key for this trial only, so no name, identifier or date of birth is on the "
+        f"ledger. Each gets the next position in the list. The {INSTITUTIONS[KEEPER]} dispenses the packs, "
+        f"and {INSTITUTIONS[SITE]} cannot see the arms:"
     )
     await stage.refused(unblinded.arm(site, slips["Ada"].participant), *EXPECTED_ERRORS)
     return slips
@@ -121,29 +121,31 @@ async def _night(stage: Stage, trial: bytes, slips: dict[str, Slip], folder: Pat
         keeper.clock_ms,
     )
     stage.teller.tell(
-        "Ben took too much. The emergency desk opens his blind at once, without asking any node:"
+        "Ben has taken an overdose. The emergency service unblinds him immediately, without needing a node:"
     )
     stage.teller.answer(f"Ben has arm {letters([opened.arm])}.", True)
     await client.unblind(keeper, folder)
     stage.teller.tell(
-        "In the morning it is entered. That the blind was opened, everybody sees; why, the committee."
+        "In the morning the unblinding is recorded. Everyone can see it, and the ethics committee can read "
+        "the reason."
     )
 
 
 async def _leave(stage: Stage, book: Book, slips: dict[str, Slip]) -> None:
     site, committee = stage.sessions[SITE], stage.sessions[COMMITTEE]
-    stage.teller.heading("Dan has had enough")
+    stage.teller.heading("Dan withdraws")
     until_ms = await committee.tip_ms() + DAY_MS
     await client.leave(committee, slips["Dan"].leave(committee.chain_id, until_ms=until_ms))
     stage.teller.tell(
-        "He leaves with his own key, and nobody asks why. What was recorded stays. Nothing is added:"
+        "He withdraws with his own key and gives no reason. His existing data is kept, and no more can be "
+        "added:"
     )
     await stage.refused(
         data_entry.enter(site, book, slips["Dan"].participant, "pain", "4", by="Dr Lee"), *EXPECTED_ERRORS
     )
     await stage.refused(data_entry.correct(site, book, 1, "5", by="Dr Lee", reason=""), *EXPECTED_ERRORS)
     await data_entry.correct(site, book, 1, "5", by="Dr Lee", reason="misread")
-    stage.teller.tell("A correction takes a reason, and leaves what was there.")
+    stage.teller.tell("A correction needs a reason, and the earlier value stays in the audit trail.")
 
 
 async def _consent(site: Session, own: Slip, trial: bytes, form: int = 1) -> Carried[Consent]:

@@ -1,4 +1,4 @@
-"""What clients of trials refuse beside the contract: what is sealed the ledger cannot judge."""
+"""Client-side errors of clinical trials, including checks on encrypted data that the ledger cannot perform."""
 
 from __future__ import annotations
 
@@ -8,80 +8,82 @@ from consilium.contracts.api import Refusal, declared
 
 BAD_BOOK: Final = Refusal(
     "trials.bad_book",
-    "The site's book cannot be used.",
-    "The message says why. Another program may be writing it; a copy from before may be whole.",
+    "The site's log of participants and trial data cannot be used.",
+    "The message gives the cause. Another process may be writing to it, or you may need to restore a backup.",
 )
 BAD_CODE: Final = Refusal(
     "trials.bad_code",
-    "This is no participant's code.",
-    "Type it as it stands on the slip: TRIAL and seven groups of four letters.",
+    "This is not a valid trial participant code.",
+    "Type it exactly as you received it: TRIAL followed by seven groups of four characters.",
 )
 BAD_CRITERIA: Final = Refusal(
     "trials.bad_criteria",
-    "The file does not say who may take part.",
-    'Write it as {"title": "…", "who": {"diagnoses": ["J45"], "age": {"from": 18, "below": 65}}, '
-    '"not": {"medicines": ["R03DC03"]}}, with `sex` too if you like.',
+    "The file is not a valid set of eligibility criteria.",
+    'Write it as {"title": "…", "who": {"diagnoses": ["J45"], "age": {"from": 18, "below": 65}}, "not": '
+    '{"medicines": ["R03DC03"]}}. You can also add `sex`.',
 )
 BAD_FILE: Final = Refusal(
     "trials.bad_file",
-    "The file is not what it is to be.",
-    "The message says what is wrong. Take it as its program wrote it.",
+    "The trial file is not in the expected format.",
+    "The message says what is wrong. Use the file exactly as the source system exported it.",
 )
 BAD_TEXT: Final = Refusal(
     "trials.bad_text",
     "A name, a value or a reason is missing, too long, or not plain text.",
-    "The message says which, and how long it may be.",
+    "The message names the field and its limit.",
 )
 BROKEN_TRAIL: Final = Refusal(
     "trials.broken_trail",
-    "What a site sealed is not what it entered on the ledger, or something is missing in it.",
-    "Ask the site for the batch that the message names. Do not analyse the data until it is whole.",
+    "The site's data does not match its audit trail on the ledger, or entries are missing.",
+    "Ask the site for the batch that the message names. Do not analyse the data until it is complete.",
 )
 ELSEWHERE: Final = Refusal(
     "trials.elsewhere",
-    "This person is in a trial that excludes this one, or left it too short a time ago.",
-    "The message says which trial, and how many days are missing.",
+    "This person is in a trial that excludes this one, or has not completed its washout period.",
+    "The message names the trial and the number of days required.",
 )
 ENTERED_ALREADY: Final = Refusal(
     "trials.entered_already",
-    "The participant has this value already.",
-    "Correct it, with a reason: `consilium trials correct`. What is measured again has a name of its own.",
+    "This data item has already been entered for the participant.",
+    "Change it with `consilium trials correct` and a reason. Give a repeated measurement its own name.",
 )
 NAME_TAKEN: Final = Refusal(
     "trials.name_taken",
-    "The site's book has somebody of this name, who has consented.",
-    "Give each participant a name of their own, such as P07. A newer form they sign with their slip (`renew`); "
-    "who lost that gets another (`consent --lost`).",
+    "A participant with this name has already consented at this site.",
+    "Give each participant a unique name, such as P07. They sign a newer form with their code (`renew`). "
+    "Replace a lost code with `consent --lost`.",
 )
 NO_REASON: Final = Refusal(
     "trials.no_reason",
-    "Whoever corrects a value, or opens the blind, says why.",
-    "Give a reason, as `--reason 'digits swapped'`. The earlier value stays readable.",
+    "A correction or an emergency unblinding needs a reason.",
+    "Give one, such as `--reason 'digits swapped'`. The earlier value stays readable.",
 )
 NOT_INVITED: Final = Refusal(
     "trials.not_invited",
-    "None of the invitations that stand is for this wallet.",
-    "`consilium trials invitations` lists yours. Ask at the node of the institution that keeps your chart.",
+    "You have no current invitation to this trial.",
+    "`consilium trials invitations` lists your invitations. Use the node of the institution that holds your "
+    "record.",
 )
 NOT_OF_AGE: Final = Refusal(
     "trials.not_of_age",
-    "This is for a participant for whom a parent signed, once they are of age.",
-    "Wait for that day. Adults sign a newer form with their slip (`consilium trials renew`).",
+    "This step applies only to a participant who was enrolled with a parent's consent and has now come of "
+    "age.",
+    "Wait until they come of age. Adults sign a newer form with their code (`consilium trials renew`).",
 )
 OF_AGE: Final = Refusal(
     "trials.of_age",
-    "The participant is of age by now, and has not consented in person.",
-    "Let them sign the form in force themselves (`consilium trials grown`).",
+    "The participant has come of age and has not yet given their own consent.",
+    "Record their own consent to the current form with `consilium trials grown`.",
 )
 OTHER_LIST: Final = Refusal(
     "trials.other_list",
-    "An arm, a seed or the whole list is not what was committed.",
-    "Tell sponsor and ethics committee: the randomisation was not run as it was to be.",
+    "An allocation, a seed or the allocation list does not match its commitment.",
+    "Inform the sponsor and the ethics committee that the randomisation was not carried out as committed.",
 )
 UNREADABLE: Final = Refusal(
     "trials.unreadable",
-    "The text was sealed for somebody else, or is damaged.",
-    "`consilium trials show` says who is told what.",
+    "The trial data was encrypted for another institution, or is damaged.",
+    "`consilium trials show` lists the trial's roles, which determine who can read it.",
 )
 REFUSALS: Final = declared(
     BAD_BOOK,

@@ -1,11 +1,10 @@
-"""A site's book: who its participants are, and its data until and after it is handed in. One file, in the clear.
+"""A site's append-only log of its participants and trial data, in one unencrypted file.
 
     async with Book(path) as book:
         await book.add(entry)
 
-The ledger has keys and roots; whose they are stands here. So keep the file like a chart, and back it up like one. It is
-written line by line and never changed, each line durable before anybody relies on it: what a crash left of the last one
-is dropped.
+The ledger has only keys and hashes, and this file links them to people, so protect it and back it up like a chart.
+Each line is synced to disk before it is relied on. A last line truncated by a crash is dropped.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ NAME_CHARS_MAX: Final = 200
 
 
 class Person(msgspec.Struct, frozen=True, kw_only=True):
-    """What the site calls a participant. `of_age_ms` is when somebody comes of age for whom another signed."""
+    """The site's name for a participant. `of_age_ms` is when a minor, for whom a parent signed, comes of age."""
 
     participant: bytes
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
@@ -38,8 +37,7 @@ class Person(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Batch(msgspec.Struct, frozen=True):
-    """A batch that was sealed, and how many entries the book had then: kept before it is handed in, so that the very
-    same one is handed in again."""
+    """An encrypted batch and the number of entries up to its end, saved so that a retry submits the same bytes."""
 
     number: int
     entries: int
@@ -47,8 +45,7 @@ class Batch(msgspec.Struct, frozen=True):
 
 
 class Asked(msgspec.Struct, frozen=True):
-    """A letter to patients who were asked whether they would take part, and who they are: kept before it is sent, so
-    that nobody is asked twice."""
+    """An invitation and its recipients, saved before it is sent so that no patient is invited twice."""
 
     invitation: bytes
     call: bytes
@@ -64,8 +61,11 @@ class _Line(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Book:
-    """See the module. `people` by their ids; `entries` in order; `standing` has what stands now, by participant and
-    value; `batches` by their numbers; `asked` in order."""
+    """A site's open log file and its contents.
+
+    `people` is keyed by id and `batches` by number. `entries` and `asked` (invitations) are in order. `standing`
+    has the current entry for each participant and item.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path: Final = path
@@ -79,10 +79,10 @@ class Book:
         self._writing: Final = asyncio.Lock()
 
     async def __aenter__(self) -> Book:
-        """Raises Refused `trials.bad_book`."""
+        """Open, lock and load the log. Raises `trials.bad_book` if it is in use or damaged."""
         if await LOCAL_WAIT.poll(lambda: asyncio.to_thread(self._open)):
             return self
-        raise BAD_BOOK(f"another program writes {self.path}")
+        raise BAD_BOOK(f"another process is writing to {self.path}")
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -92,17 +92,17 @@ class Book:
             self._file = None
 
     def person(self, name: str) -> Person | None:
-        """Who goes by a name: the last one, where a consent broke off and was begun anew."""
+        """Return the participant with this name, or the latest one if an interrupted consent was restarted."""
         return self._called.get(name.strip().casefold())
 
     async def know(self, person: Person) -> None:
-        """Note a participant, or what changed of them. Raises Refused `trials.bad_text`."""
+        """Add or update a participant. Raises `trials.bad_text` if the name is invalid."""
         require_text("the name", person.name, NAME_CHARS_MAX)
         await self._write(_Line(person=person))
         self._meet(person)
 
     async def add(self, entry: Entry) -> None:
-        """Add a value or a correction. Raises Refused `trials.bad_text`, and as `trail.require_next`."""
+        """Append a value or correction. Raises `trials.bad_text`, or the errors of `audit_trail.require_next`."""
         audit_trail.require_texts(entry)
         async with self._writing:
             audit_trail.require_next(self.entries, entry)
@@ -110,12 +110,12 @@ class Book:
             self._stand(entry)
 
     async def keep(self, batch: Batch) -> None:
-        """Keep what is about to be handed in."""
+        """Save a batch before it is submitted."""
         await self._write(_Line(batch=batch))
         self.batches[batch.number] = batch
 
     async def ask(self, asked: Asked) -> None:
-        """Keep a letter that is about to be sent."""
+        """Save an invitation before it is sent."""
         await self._write(_Line(asked=asked))
         self.asked.append(asked)
 

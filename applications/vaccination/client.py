@@ -1,11 +1,11 @@
-"""Vaccination certificates: a function for each operation, and whether one still stands.
+"""Client functions that issue, correct, withdraw and refresh vaccination certificates.
 
-    issued = await certify(session, vaccination)          # as the institution that vaccinated
-    certificate.write(issued.certificate)                 # for whom was vaccinated
-    newer = await refresh(session, shown)                 # anybody: with the state of now
+    issued = await certify(session, vaccination)  # as the vaccinating institution
+    certificate.write(issued.certificate)         # the file for the patient
+    newer = await refresh(session, shown)         # anyone: add proof of current validity
 
-The same vaccination has the same certificate at its institution: whoever certifies it again, because a line broke or a
-paper was lost, gets that one. What the ledger would refuse is found before anything is sent.
+Certification is idempotent: an institution always gets the same certificate for the same vaccination, so a failed
+call or a lost copy can be repeated. Every operation is dry-run before it is sent.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from consilium.contracts.api import about_key
 from consilium.ledger.api import InvariantBroken, Refused, SigningKey, Tag, codec
 
 AT_ONCE: Final = 16
-"""Certificates that are on their way at a time."""
+"""The number of certificates that are issued concurrently."""
 FIRST_ZONE: Final = timedelta(hours=14)
-"""Where a day begins first."""
+"""The UTC offset of the earliest time zone."""
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 _SECRET: Final = Tag("consilium/vaccination/secret/1")
@@ -39,7 +39,7 @@ _SECRET: Final = Tag("consilium/vaccination/secret/1")
 
 @dataclass(frozen=True, slots=True)
 class Issued:
-    """A certificate for its holder. `done` is None where it was certified before."""
+    """An issued certificate. `done` is None if the vaccination had already been certified."""
 
     certificate: Certificate
     done: Committed | None
@@ -47,7 +47,7 @@ class Issued:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What became of one vaccination of several, by its place among them."""
+    """The result of certifying the vaccination at index `place` of a batch."""
 
     place: int
     issued: Issued | None
@@ -55,13 +55,15 @@ class Outcome:
 
 
 async def permit(session: Session, institution: bytes, called: str, until_ms: int) -> Committed:
-    """Let an institution vaccinate until then, as an issuer who vouches for its name. An end that is over takes it
-    back."""
+    """Authorise an institution to vaccinate until `until_ms`, as an issuer who vouches for its name.
+
+    An end in the past revokes the authorisation.
+    """
     return await _submit(session, "vaccination.permit", contract.Permit(institution, called, until_ms))
 
 
 async def certify(session: Session, one: Vaccination) -> Issued:
-    """Certify a vaccination, as the institution that gave it. Raises Refused `vaccination.*`."""
+    """Certify a vaccination, as the institution that gave it. Raises `vaccination.*` errors."""
     entry.require_sound(one, await last_day(session))
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
@@ -77,13 +79,15 @@ async def certify(session: Session, one: Vaccination) -> Issued:
                 or known is None
                 or not _is_the_same(known, root)
             ):
-                raise  # else another desk did it in the same moment
+                raise  # otherwise another process certified it concurrently
     return Issued(certificate.make(secret, one, await _proof(session, key, root, done)), done)
 
 
 async def certify_all(session: Session, several: Sequence[Vaccination]) -> AsyncIterator[Outcome]:
-    """Certify many, each by itself and in no order: the chain is not to say who stood beside whom in a queue. What an
-    entry is refused for is its outcome; where the network fails, that ends all, and the same call goes on from there.
+    """Certify vaccinations separately and in random order, so that the chain does not reveal who queued together.
+
+    An invalid entry yields an outcome with its error. A network failure ends the iteration, and repeating the call
+    resumes it.
     """
     first: dict[bytes, int] = {}
     for place, one in enumerate(several):
@@ -97,8 +101,7 @@ async def certify_all(session: Session, several: Sequence[Vaccination]) -> Async
 
 
 async def correct(session: Session, old: bytes, one: Vaccination) -> Issued:
-    """Put a right certificate in the place of a wrong one, `old` being that one's key. Raises Refused
-    `vaccination.*`."""
+    """Replace the certificate whose key is `old` with a corrected one. Raises `vaccination.*` errors."""
     entry.require_sound(one, await last_day(session))
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
@@ -112,19 +115,27 @@ async def correct(session: Session, old: bytes, one: Vaccination) -> Issued:
 
 
 async def withdraw(session: Session, key: bytes, root: bytes | None = None) -> Committed:
-    """Take a certificate back, as the institution that made it: who checks it by a node sees that from now on.
+    """Withdraw a certificate, as the institution that issued it. Online checks report this from now on.
 
-    `root` is of the certificate that is meant. One that was corrected has the key of the right one, which this would
-    take back: raises Refused `vaccination.corrected`."""
+    Pass the `root` of the intended certificate, because a correction can keep the same key.
+
+    Raises:
+        Refused: `vaccination.corrected` if `root` belongs to a certificate that has been replaced.
+    """
     known = None if root is None else await session.state(contract.CERTIFICATES, session.identity, key)
     if known is not None and known.state == "standing" and known.root != root:
-        raise contract.CORRECTED("it holds no more already; to take the vaccination back, name the newer one")
+        raise contract.CORRECTED(
+            "it is already invalid; to withdraw the vaccination, give the newer certificate"
+        )
     return await _submit(session, "vaccination.withdraw", contract.Withdraw(key))
 
 
 async def refresh(session: Session, shown: Certificate) -> Certificate:
-    """The same certificate with the receipt of the newest state. Raises Refused `vaccination.*` where its institution
-    does not stand by it any more, or it proves nothing."""
+    """Return the certificate with a receipt of its current state.
+
+    Raises:
+        Refused: `vaccination.*` if it is corrected, withdrawn or invalid.
+    """
     bare = msgspec.structs.replace(shown, stood=None)
     found = verification.check(bare, session.genesis)
     receipt = await session.rpc.state_receipt(contract.CERTIFICATES.key(found.institution, found.key))
@@ -134,12 +145,12 @@ async def refresh(session: Session, shown: Certificate) -> Certificate:
 
 
 def secret_of(session: Session, one: Vaccination) -> bytes:
-    """The secret of a vaccination's certificate (32 bytes), which only its institution and its holder know."""
+    """Derive the 32-byte secret of a vaccination's certificate, which only its institution and its holder know."""
     wallet = session.wallet
     return bytes(_SECRET.digest(wallet.point_secret, session.chain_id, entry.sameness(one)))
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
@@ -168,18 +179,18 @@ def _is_the_same(known: contract.Certificate, root: bytes) -> bool:
 def _root(secret: bytes, one: Vaccination) -> bytes:
     root = fields.root_of(fields.salted(secret, fields.texts_of(one)))
     if root is None:
-        raise InvariantBroken("all leaves of a certificate make a root")
+        raise InvariantBroken("the leaves of a complete certificate must produce a root")
     return root
 
 
 async def last_day(session: Session) -> date:
-    """The last day that has begun anywhere, by block time: later ones have not come."""
+    """Return the latest date that has begun in any time zone, by block time."""
     now = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC)
     return (now + FIRST_ZONE).date()
 
 
 async def _proof(session: Session, key: bytes, root: bytes, done: Committed | None) -> bytes:
-    """The receipt of the certification that stands."""
+    """Return the receipt of the transaction that issued the current certificate."""
     if done is not None:
         return await session.rpc.verdict_receipt(done.id)
     events = await session.rpc.events(kinds=[contract.CHANGED.name], subject=about_key(key))
@@ -187,4 +198,4 @@ async def _proof(session: Session, key: bytes, root: bytes, done: Committed | No
         receipt = await session.rpc.verdict_receipt(told.event.transaction)
         if verification.is_of(receipt, session.genesis, session.identity, root):
             return receipt
-    raise NOT_PROVED("this node does not know any more when it was certified: ask another")
+    raise NOT_PROVED("this node no longer has the certification's history: use another node")

@@ -1,13 +1,11 @@
-"""Vaccination certificates: that an institution stands by one, and that it is rewarded once.
+"""Vaccination certificates: the validity of each certificate, and at most one reward per vaccination.
 
-The ledger has the root of a certificate's salted fields and a key that was made for it alone. Who was vaccinated, with
-what and when stands in the certificate, which its holder has (`fields`). An issuer says which institutions may
-vaccinate, and what they are called: that name is the result of each certification, so a receipt of it proves the name
-too.
+The ledger stores only the Merkle root of a certificate's salted fields and a key made for that certificate. The
+patient, vaccine and date are in the holder's certificate (`fields`). An issuer authorises institutions to vaccinate
+and vouches for their names. That name is the result of each certification, so its receipt also proves the name.
 
-The same vaccination has the same key at its institution (`sameness`), so it is certified once, however often somebody
-tries. Its fact `vaccination.given` is made once with it. Where the institution corrects a certificate the fact moves
-along, and where it takes one back nothing is earned any more.
+An institution derives the same key for the same vaccination (`sameness`), so it is certified only once, with one
+`vaccination.given` fact. A correction moves that fact to the new certificate, and a withdrawal removes it.
 """
 
 from __future__ import annotations
@@ -36,13 +34,17 @@ from consilium.ledger.api import OperationContext, StateReader, codec
 
 NAME_CHARS_MAX: Final = 64
 USED_WITHIN_MS: Final = 400 * DAY_MS
-"""A programme can reward a vaccination for so long after it was certified."""
+"""How long after certification a programme can reward a vaccination."""
 
 ROOT: Final = fields.Why(
-    "a tagged hash over salted fields: it says nothing, and proves each field that is shown"
+    "a tagged hash of salted fields, which reveals nothing and proves each disclosed field"
 )
-NEXT: Final = fields.Why("which certificate took its place: whoever is shown the old one must see that")
-UNEARNED: Final = fields.Why("whether a reward was still open: a mistake that is mended costs nobody theirs")
+NEXT: Final = fields.Why(
+    "the replacement certificate, so that a verifier of the old one learns of the correction"
+)
+UNEARNED: Final = fields.Why(
+    "whether the reward was still unclaimed, so that fixing a mistake does not forfeit it"
+)
 
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX), fields.PUBLISHED]
 Root = Annotated[codec.Bytes32, ROOT]
@@ -53,8 +55,9 @@ State = Literal["corrected", "standing", "withdrawn"]
 
 
 class Permit(codec.Wire, frozen=True):
-    """`vaccination.permit`: by an institution with the role `issuer`, that another one may vaccinate, and what it is
-    called; said again, with a new end. An end that is over takes it back. While it holds, no other issuer changes it.
+    """`vaccination.permit`: an `issuer` authorises another institution to vaccinate and vouches for its name.
+
+    Repeating it changes the end, and an end in the past revokes it. No other issuer can change a current permit.
     """
 
     institution: fields.Who
@@ -63,16 +66,20 @@ class Permit(codec.Wire, frozen=True):
 
 
 class Certify(codec.Wire, frozen=True):
-    """`vaccination.certify`: by an institution that may vaccinate. `key` is made for this certificate alone, and the
-    same for the same vaccination. One that was taken back stands again."""
+    """`vaccination.certify`: an authorised institution issues a certificate, or reinstates a withdrawn one.
+
+    `key` is unique to the certificate and is the same for the same vaccination.
+    """
 
     key: fields.SigningKey
     root: Root
 
 
 class Correct(codec.Wire, frozen=True):
-    """`vaccination.correct`: by the institution that certified `old`, while it may vaccinate. Another certificate takes
-    its place; of the same vaccination it has the same key."""
+    """`vaccination.correct`: the issuing institution, while still authorised, replaces the certificate `old`.
+
+    The replacement has the same key if it is for the same vaccination.
+    """
 
     old: fields.SigningKey
     key: fields.SigningKey
@@ -80,19 +87,19 @@ class Correct(codec.Wire, frozen=True):
 
 
 class Withdraw(codec.Wire, frozen=True):
-    """`vaccination.withdraw`: by the institution that certified it, and stands by it no more."""
+    """`vaccination.withdraw`: the issuing institution withdraws a certificate."""
 
     key: fields.SigningKey
 
 
 class Certified(codec.Wire, frozen=True):
-    """What the institution is called, by its issuer's word."""
+    """The result of a certification: the institution's name, as vouched for by its issuer."""
 
     called: Name
 
 
 class Changed(codec.Wire, frozen=True):
-    """The data of `vaccination.changed`, which is about a certificate's key."""
+    """The data of `vaccination.changed`, whose subject is a certificate's key."""
 
     state: Annotated[State, fields.CLOSED]
 
@@ -101,7 +108,7 @@ class Changed(codec.Wire, frozen=True):
 
 
 class Permitted(codec.Wire, frozen=True):
-    """That an institution, which is the key, may vaccinate."""
+    """An authorisation to vaccinate, keyed by institution."""
 
     issuer: fields.Who
     called: Name
@@ -109,7 +116,7 @@ class Permitted(codec.Wire, frozen=True):
 
 
 class Certificate(codec.Wire, frozen=True):
-    """A certificate. Its institution and its own key are the key. `next` took the place of one that was corrected."""
+    """A certificate's state, keyed by institution and certificate key. `next` replaces a corrected one."""
 
     root: Root
     state: Annotated[State, fields.CLOSED]
@@ -117,38 +124,38 @@ class Certificate(codec.Wire, frozen=True):
     unearned: Annotated[bool, UNEARNED]
 
 
-# --- refusals ---------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 CERTIFIED_ALREADY: Final = Refusal(
     "vaccination.certified_already",
-    "This vaccination is certified already: the same person, day and vaccine.",
-    "Type all as the first time, and you get its file again. Where it says something wrong, correct it "
-    "(`consilium vaccination correct`).",
+    "A certificate already exists for this person, date and vaccine.",
+    "Enter exactly the same details to get its file again. If it is wrong, use `consilium vaccination "
+    "correct`.",
 )
 CORRECTED: Final = Refusal(
     "vaccination.corrected",
-    "The institution corrected this certificate: another one holds in its place.",
-    "Ask the institution that vaccinated for the newer one.",
+    "This certificate is no longer valid, because the institution replaced it with a corrected one.",
+    "Ask the institution that gave the vaccination for the new certificate.",
 )
 NOT_PERMITTED: Final = Refusal(
     "vaccination.not_permitted",
-    "No issuer lets this institution vaccinate, or not any more.",
-    "Ask an institution with the role issuer (`consilium vaccination permit`).",
+    "This institution does not have a current authorisation to vaccinate.",
+    "Ask an institution with the issuer role to run `consilium vaccination permit`.",
 )
 PERMITTED_BY_ANOTHER: Final = Refusal(
     "vaccination.permitted_by_another",
-    "Another issuer lets it vaccinate already, and answers for it.",
-    "Ask that issuer, or wait until its word ends.",
+    "Another issuer has already authorised this institution to vaccinate.",
+    "Ask that issuer to change the authorisation, or wait until it expires.",
 )
 UNKNOWN: Final = Refusal(
     "vaccination.unknown",
-    "This institution certified nothing under this key.",
-    "Compare the certificate: it may be another institution's, or of another network.",
+    "This institution has not issued a certificate with this key.",
+    "Check the certificate: it may be from another institution or network.",
 )
 WITHDRAWN: Final = Refusal(
     "vaccination.withdrawn",
-    "The institution took this certificate back.",
-    "Ask the institution that vaccinated why. It can certify the vaccination again.",
+    "The institution has withdrawn this certificate.",
+    "Ask the institution that gave the vaccination for the reason. It can certify the vaccination again.",
 )
 
 PERMITS: Final = application_slot("vaccination", "permits", (ID_BYTES,), Permitted, 384)
@@ -157,11 +164,11 @@ CHANGED: Final = EventKind("vaccination.changed", Changed)
 GIVEN: Final = FactKind("vaccination.given")
 
 
-# --- questions others ask ---------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def permitted(state: StateReader, institution: bytes, time_ms: int) -> Permitted | None:
-    """By whose word an institution may vaccinate now; None where it may not."""
+    """Return an institution's current authorisation to vaccinate, or None."""
     known = PERMITS.get(state, institution)
     if (
         known is None
@@ -180,7 +187,7 @@ def _permit(body: Permit, context: OperationContext) -> None:
     identity.require_role(state, context.sender, identity.ISSUER)
     subject = identity.IDENTITIES.get(state, body.institution)
     if subject is None or subject.kind != identity.INSTITUTION or body.institution == context.sender:
-        raise NOT_PERMITTED("an issuer lets other institutions vaccinate, and not itself")
+        raise NOT_PERMITTED("an issuer can authorise only other institutions")
     known = permitted(state, body.institution, context.time_ms)
     if known is not None and known.issuer != context.sender:
         raise PERMITTED_BY_ANOTHER(known.issuer.hex())
@@ -221,7 +228,7 @@ def _withdraw(body: Withdraw, context: OperationContext) -> None:
     _put(body.key, Certificate(known.root, "withdrawn", None, unearned), context)
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _require_permitted(context: OperationContext) -> Permitted:
@@ -232,7 +239,7 @@ def _require_permitted(context: OperationContext) -> Permitted:
 
 
 def _standing(key: bytes, context: OperationContext) -> Certificate:
-    """The sender's own certificate."""
+    """Return the sender's certificate, or raise an error if it is unknown, corrected or withdrawn."""
     known = CERTIFICATES.get(context.state, context.sender, key)
     if known is None:
         raise UNKNOWN(key.hex())
@@ -246,7 +253,7 @@ def _let_earn(key: bytes, context: OperationContext) -> None:
 
 
 def _take_earning(key: bytes, context: OperationContext) -> bool:
-    """Whether nobody had relied on the vaccination. From now on nobody can."""
+    """Remove a vaccination's reward fact, and return whether it was still unclaimed."""
     if not GIVEN.stands(context.state, context.time_ms, context.sender, about_key(key)):
         return False
     GIVEN.use_up(context, context.sender, about_key(key), UNKNOWN)

@@ -1,4 +1,4 @@
-"""`consilium demo vaccination`: a certificate that a door checks without a connection, and one that is taken back."""
+"""`consilium demo vaccination`: issuing a certificate, checking it offline and withdrawing it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ BORN: Final = date(1985, 3, 2)
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo, printing each step after it has happened."""
     sessions, teller = stage.sessions, stage.teller
     hospital, clinic, office = sessions[HOSPITAL], sessions[CLINIC], sessions[OFFICE]
 
@@ -35,8 +35,9 @@ async def tell(stage: Stage) -> None:
     given = Vaccination(PATIENT, BORN, day, "Comirnaty", (Code("cvx", "208"),), dose=2, doses=2, lot="FF8871")
     issued = await client.certify(hospital, given)
     teller.tell(
-        f"{INSTITUTIONS[OFFICE]} lets {INSTITUTIONS[HOSPITAL]} vaccinate. {PATIENT}, an invented patient, gets her "
-        "second dose there, and her certificate as a file. Somebody presses a second time:"
+        f"{INSTITUTIONS[OFFICE]} authorises {INSTITUTIONS[HOSPITAL]} to vaccinate. {PATIENT}, a fictional "
+        "patient, gets her second dose there and receives her certificate as a file. The nurse submits it a "
+        "second time:"
     )
     again = await client.certify(hospital, given)
     if again.done is not None or again.certificate != issued.certificate:
@@ -45,27 +46,28 @@ async def tell(stage: Stage) -> None:
     teller.tell(f"{INSTITUTIONS[CLINIC]} has no such permission:")
     await stage.refused(client.certify(clinic, given), "vaccination")
 
-    teller.heading("She shows what a door has to know")
+    teller.heading("She discloses only what an entry check needs")
     door = certificate.show(issued.certificate, fields.ENTRY)
     teller.tell(
-        "Her name, and that no dose is missing, as a QR code that has neither lot nor birth date. Whoever scans it "
-        "needs the network's genesis file, and no connection:"
+        "Her QR code shows her name and that she is fully vaccinated, but not the lot or her date of birth. "
+        "The verifier needs only the network's genesis file and no connection:"
     )
     checked = verification.check(qr_codes.read(qr_codes.write(door)), clinic.genesis)
     for sentence in output.sentences(checked, clinic.genesis.network):
         teller.tell(sentence)
-    teller.tell("Somebody else writes another name into it:")
+    teller.tell("Another person edits the name in it:")
     with stage.refusal("vaccination"):
         verification.check(_renamed(door, "Eve Example"), clinic.genesis)
 
-    teller.heading("What was wrong is taken back")
+    teller.heading("An incorrect certificate is withdrawn")
     await client.withdraw(hospital, checked.key)
     teller.tell(
-        f"{INSTITUTIONS[HOSPITAL]} mixed two patients up, and takes the certificate back. Who asks a node is told:"
+        f"{INSTITUTIONS[HOSPITAL]} mixed up two patients and withdraws the certificate. An online check now "
+        "reports:"
     )
     await stage.refused(client.refresh(clinic, door), "vaccination")
     teller.tell(
-        "Without a connection nobody can know that: the sentence above says so, and as of when it holds."
+        "An offline check cannot detect this, which is why the result above states when it was proved."
     )
 
 

@@ -1,4 +1,4 @@
-"""What clients of vaccinations refuse beside the contract: what cannot be certified, and what proves nothing."""
+"""Client-side errors of the vaccination application, such as invalid entries and certificates."""
 
 from __future__ import annotations
 
@@ -8,34 +8,34 @@ from consilium.contracts.api import Refusal, declared
 
 BAD_ENTRY: Final = Refusal(
     "vaccination.bad_entry",
-    "The vaccination cannot be certified as it is written.",
-    "Correct what the message names, where the entry comes from.",
+    "The vaccination's details are incomplete or invalid, so it cannot be certified.",
+    "Correct the field that the message names in the source system.",
 )
 BAD_FILE: Final = Refusal(
     "vaccination.bad_file",
-    "The file has no vaccinations in a form that is known here.",
-    "Take an Immunization of FHIR R4 (JSON or XML) with its patient, or a table whose first row names the columns, "
-    "such as name, born, vaccine, dose, day.",
+    "The file contains no vaccinations in a supported format.",
+    "Use a FHIR R4 Immunization (JSON or XML) with its patient, or a table with a header row such as name, "
+    "born, vaccine, dose, day.",
 )
 NO_CERTIFICATE: Final = Refusal(
     "vaccination.no_certificate",
-    "This is no vaccination certificate, or only a part of one.",
-    "Take the file that the institution made, or scan all pictures that belong to it.",
+    "This is not a vaccination certificate, or it is incomplete.",
+    "Use the file that the institution issued, or scan all of the certificate's QR codes.",
 )
 NOT_PROVED: Final = Refusal(
     "vaccination.not_proved",
-    "The certificate proves nothing: it was changed, or never certified.",
-    "Do not rely on it. Ask its holder for the file from the institution that vaccinated.",
+    "The certificate is invalid: it was altered or never issued.",
+    "Do not rely on it. Ask its holder for the original file from the vaccinating institution.",
 )
 OTHER_NETWORK: Final = Refusal(
     "vaccination.other_network",
-    "The certificate is of another network than the genesis file.",
+    "The certificate belongs to a different network than the genesis file.",
     "Check it with the genesis file of its own network.",
 )
 SHOWN_ONLY: Final = Refusal(
     "vaccination.shown_only",
-    "This certificate shows a part, and does not have the rest.",
-    "Take the file that its holder keeps.",
+    "This copy of the certificate discloses only some fields, and the others are needed.",
+    "Use the holder's complete certificate file.",
 )
 
 REFUSALS: Final = declared(BAD_ENTRY, BAD_FILE, NO_CERTIFICATE, NOT_PROVED, OTHER_NETWORK, SHOWN_ONLY)

@@ -1,4 +1,4 @@
-"""What other applications do with vaccinations (`appkit.hooks`)."""
+"""The hooks that let other applications reward vaccinations (`appkit.hooks`)."""
 
 from __future__ import annotations
 
@@ -9,13 +9,16 @@ from consilium.ledger.api import SigningKey
 
 
 def earned_by() -> tuple[str, ...]:
-    """The facts about a certificate's key."""
+    """Return the names of the facts that can be rewarded."""
     return (contract.GIVEN.name,)
 
 
 def earning_key(text: str) -> SigningKey | None:
-    """The key by which somebody earns something with a vaccination, of their certificate's file; None where the text
-    names something else. Raises Refused `vaccination.shown_only` where the file is only what they show to others."""
+    """Return the key for claiming a reward from a certificate file, or None if `text` does not name one.
+
+    Raises:
+        Refused: `vaccination.shown_only` if the file is a partial copy without the secret.
+    """
     path = named_file(text)
     if path is None:
         return None

@@ -1,13 +1,13 @@
-"""Visits: a function for each operation, named as it is.
+"""Client functions for video visits, one per contract operation.
 
     offered, _ = await offer(clinic, dora, licence, nine_o_clock, minutes=20, places=9, fee=Fee(euros, 40_00))
     slip = await book(home, hours, 3, Letter("Ada Example", contact="+49 …"), region="DE-BY", voucher=code)
-    await join(home, slip)                                          # the patient, who agrees to the form by that
+    await join(home, slip)  # the patient, who thereby agrees to the consent form
     await join(clinic, desk_of(dora, clinic.chain_id, offered), visit=slip.visit)
     await end(clinic, desk, slip.visit, confirmed=confirming(home, slip), with_=[note, prescription, claim])
 
-Patients have no identity here: their session can have any wallet, and an institution's node hands in what the slip
-signs. Whose money waits for the visit goes on, or back, in the same transaction that says why.
+Patients have no ledger identity. Their session can use any wallet, and an institution's node relays what their
+booking token signs. An escrowed fee is paid or refunded in the same transaction as the operation that decides it.
 """
 
 from __future__ import annotations
@@ -59,13 +59,13 @@ from consilium.formats import money
 from consilium.ledger.api import VALIDITY_MAX_MS, Operation, Refused, SigningKey, codec
 
 READ_AT_ONCE: Final = 8
-"""Letters."""
+"""The number of booking notes that are fetched concurrently."""
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 
 
 class Fee(NamedTuple):
-    """So many minor units of a currency. `notice_ms` before the start a patient can cancel without owing it."""
+    """A fee in minor units of a currency. A patient can cancel for free until `notice_ms` before the start."""
 
     currency: bytes
     amount: int
@@ -76,12 +76,12 @@ class Fee(NamedTuple):
 
 
 async def permit(session: Session, practitioner: bytes, region: str, until_ms: int) -> Committed:
-    """Say until when a practitioner may see patients who are in a region, as an institution with the role issuer."""
+    """Authorise a practitioner to see patients in a region until `until_ms`. Requires the issuer role."""
     return await _submit(session, "visit.permit", contract.Permit(practitioner, region, until_ms))
 
 
 async def form(session: Session, document: bytes) -> Committed:
-    """Say which published document patients agree to by joining, as their clinic."""
+    """Set the published consent form that a clinic's patients agree to by joining."""
     return await _submit(session, "visit.form", contract.UseForm(document))
 
 
@@ -96,8 +96,11 @@ async def offer(
     fee: Fee | None = None,
     who: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Offer hours of a practitioner, whose wallet has the licence's key, as a clinic. `who` is whom that key speaks
-    for, if not the wallet's own identity. Returns the offer's id too; `desk_of` finds its desk."""
+    """Offer a practitioner's slots as a clinic, and return the offer's id and the transaction.
+
+    `practitioner` must hold the licence's key. `who` is the identity that the key signs for, if not the wallet's
+    own. `desk_of` derives the offer's session key.
+    """
     identifier = new_id()
     plain = contract.Offer(
         offer=identifier,
@@ -121,18 +124,17 @@ async def offer(
 
 
 async def offer_signed(session: Session, body: contract.Offer) -> Committed:
-    """Offer hours that their practitioner attested on a device of their own, as a clinic."""
+    """Submit an offer that the practitioner co-signed on their own device."""
     return await _submit(session, "visit.offer", body)
 
 
 async def withdraw(session: Session, identifier: bytes) -> Committed:
-    """Let nobody book these hours any more, as their clinic. Once no place is taken, they are the practitioner's
-    again."""
+    """Close an offer to new bookings. The practitioner's time is released once no slot is booked."""
     return await _submit(session, "visit.withdraw", contract.Withdraw(identifier))
 
 
 async def clear(session: Session, *ids: bytes) -> Committed:
-    """Remove visits and offers from the ledger that ended thirty days ago, as anybody. Others are left alone."""
+    """Remove visits and offers that ended at least thirty days ago, and skip the rest. Anyone can call this."""
     return await _submit(session, "visit.clear", contract.Clear(list(ids)))
 
 
@@ -150,10 +152,10 @@ async def book(
     payer: bytes | None = None,
     own: Slip | None = None,
 ) -> Slip:
-    """Book a place, as a patient who will be in that region. The fee waits in the `voucher`, unless `payer` has set it
-    aside. Keep the slip: it is all that speaks for you in this visit. `own` is one that was kept before.
+    """Book a slot for a patient who will be in `region`, and return the token that authorises all their later steps.
 
-    Where no answer came, call it again with the same slip: it is booked once.
+    The fee is held from `voucher`, unless `payer` has already put it in escrow. Pass a saved token as `own` to
+    retry: the slot is booked only once.
     """
     made, clinic = own or booking_token.new(), found.offer.clinic
     before = None if own is None else await session.state(contract.VISITS, own.visit)
@@ -184,19 +186,18 @@ async def book(
 
 
 async def write_again(session: Session, found: Found, written: Letter, own: Slip) -> None:
-    """Leave the letter of a visit that was booked before the line broke off. Raises Refused `visit.bad_letter` where it
-    is not the same letter."""
+    """Resend the booking note of a visit after an interrupted booking. Raises `visit.bad_letter` if it differs."""
     known = await session.identity_of(found.visit.clinic)
     sealed = booking_note.seal(written, own, known.encryption_key)
     if private_data.letter_digest(sealed) != found.visit.text:
-        raise BAD_LETTER("the visit was booked with other words")
+        raise BAD_LETTER("the visit was booked with different details")
     await private_data.leave(await _in_time(session), (), contract.LETTER, own.visit, sealed, own.signing)
 
 
 async def _pledged(
     session: Session, found: Hours, place: int, own: Slip, voucher: str | None, soon: int
 ) -> Carried[Any]:
-    """What lets the fee wait, in front of the booking. Raises Refused `visit.not_paid`."""
+    """Sign the operation that holds the fee from a voucher, which precedes the booking. Raises `visit.not_paid`."""
     until_ms = contract.pledged_until_ms(found.begins_ms(place + 1))
     funds = None if voucher is None else await plugins.offered("funds")(session, voucher)
     if funds is None:
@@ -215,7 +216,7 @@ async def _pledged(
 
 
 async def read_letter(session: Session, found: Found, own: Slip | None = None) -> Letter:
-    """What the patient wrote: as the clinic, or with the slip. Raises Refused `letters.*`, `visit.bad_letter`."""
+    """Fetch and decrypt a booking note, as the clinic or with the token. Raises `letters.*` or `visit.bad_letter`."""
     key = None if own is None else own.signing
     sealed = await private_data.fetch(
         await _in_time(session), (), contract.LETTER, found.id, key, digest=found.visit.text
@@ -228,8 +229,10 @@ async def read_letter(session: Session, found: Found, own: Slip | None = None) -
 async def letters_of(
     session: Session, found: Sequence[Found], own: Slip | None = None
 ) -> dict[bytes, Letter]:
-    """What patients wrote, by their visits: as the clinic, or with a slip. Those are missing that are not there yet, or
-    do not open: the visit takes place without them."""
+    """Return booking notes by visit id, as the clinic or with a token.
+
+    Notes that have not arrived or cannot be decrypted are omitted, because a visit can take place without one.
+    """
     turn = asyncio.Semaphore(READ_AT_ONCE)
 
     async def read(one: Found) -> tuple[bytes, Letter | None]:
@@ -251,11 +254,14 @@ async def letters_of(
 async def join(
     session: Session, who: Slip | SigningKey, *, visit: bytes | None = None, agreed: bytes | None = None
 ) -> Committed:
-    """Say that you are there: as the patient with the slip, or as the clinician with the desk's key and the visit's id.
-    A patient agrees to the clinic's form by that: `agreed` is the one that they read (default: the one in force)."""
+    """Check in to a visit: as the patient with the token, or as the clinician with the session key and visit id.
+
+    A patient thereby agrees to the clinic's consent form. `agreed` is the form that they read, by default the
+    current one.
+    """
     named = who.visit if isinstance(who, Slip) else visit
     if named is None:
-        raise contract.UNKNOWN("the desk names no visit")
+        raise contract.UNKNOWN("a clinician must give the visit's id")
     found = await show(session, named)
     read = agreed or await form_of(session, found.visit.clinic)
     side: contract.Side = "patient" if isinstance(who, Slip) else "clinician"
@@ -272,12 +278,13 @@ async def end(
     confirmed: Carried[contract.Confirm] | None = None,
     with_: Sequence[Act] = (),
 ) -> Committed:
-    """Say what became of a visit, as its clinic with the word of the desk: that it took place, or that the patient
-    missed it. `confirmed` is what the patient signed at once (`confirming`): then the fee is owed now, and goes to the
-    clinic.
+    """Record a visit as completed or missed, as its clinic with the clinician's session key (`desk`).
 
-    `with_` are further acts in the same transaction, such as a note, a prescription, a claim: each is done with a
-    session of its own, and submits once."""
+    Args:
+        confirmed: The patient's signed confirmation from `confirming`, which makes the fee payable immediately.
+        with_: Further calls for the same transaction, such as a note, prescription or claim. Each gets its own
+            session and submits once.
+    """
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     said = contract.End(visit, missed, carried.UNSIGNED)
     body = _signed(session, desk, "visit.end", said, soon, session.identity).body
@@ -291,7 +298,7 @@ async def end_signed(
     *,
     with_: Sequence[Act] = (),
 ) -> Committed:
-    """The same with what the desk signed on a clinician's own device, and the patient on theirs."""
+    """End a visit like `end`, with signatures that the clinician and patient made on their own devices."""
     operations = [registry.operation("visit.end", said)]
     if confirmed is not None:
         operations.append(registry.operation("visit.confirm", confirmed))
@@ -302,26 +309,28 @@ async def end_signed(
 
 
 def confirming(session: Session, own: Slip, not_after_ms: int) -> Carried[contract.Confirm]:
-    """What a patient signs at the end of a visit: it took place. The clinic hands it in with its own word."""
+    """Sign a patient's confirmation that the visit took place, for the clinic to submit with `end`."""
     body = contract.Confirm(own.visit, carried.UNSIGNED)
     return _signed(session, own.signing, "visit.confirm", body, not_after_ms, None)
 
 
 async def confirm(session: Session, own: Slip) -> Committed:
-    """Agree as the patient, later than at the end: the visit took place."""
+    """Confirm as the patient, after the visit has ended, that it took place."""
     body = contract.Confirm(own.visit, carried.UNSIGNED)
     return await _say(session, own.signing, "visit.confirm", body, await show(session, own.visit))
 
 
-async def object(session: Session, own: Slip) -> Committed:  # named as the operation is
-    """Object as the patient, within a day: the visit did not take place, and nothing is owed."""
+async def object(session: Session, own: Slip) -> Committed:  # named after its operation
+    """Dispute as the patient, within a day, that the visit took place. No fee is then owed."""
     body = contract.Object(own.visit, carried.UNSIGNED)
     return await _say(session, own.signing, "visit.object", body, await show(session, own.visit))
 
 
 async def cancel(session: Session, who: Slip | bytes) -> Committed:
-    """Cancel a visit: as the patient with the slip, before it begins, or as the clinic by its id. What the clinic
-    cancels owes nothing, and the money that waited goes back at once."""
+    """Cancel a visit: as the patient with the token before it begins, or as the clinic by its id.
+
+    If the clinic cancels, no fee is owed and the escrow is refunded immediately.
+    """
     if isinstance(who, Slip):
         body = contract.Cancel(who.visit, carried.UNSIGNED)
         return await _say(session, who.signing, "visit.cancel", body, await show(session, who.visit))
@@ -330,16 +339,20 @@ async def cancel(session: Session, who: Slip | bytes) -> Committed:
 
 
 async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -> Committed:
-    """Settle a visit as its clinic, once a day is over in which the patient could object: the fee goes to the clinic.
-    `with_` are further acts in the same transaction, such as a claim."""
+    """Collect a visit's fee as its clinic, once the patient's day to object has passed.
+
+    `with_` are further calls for the same transaction, such as a claim.
+    """
     settling = [registry.operation("visit.settle", contract.Settle(visit))]
     acts: list[Act] = [partial(_tried, operations=settling), _collecting(visit), *with_]
     return await _together(session, *acts)
 
 
 async def tidy(session: Session) -> list[Found]:
-    """Bring a clinic's visits in order, of the last two weeks and the next six: settle what can be, and give money back
-    that nobody will owe. Returns what was done something with, as it was before."""
+    """Settle or refund a clinic's visits of the past two and next six weeks, wherever possible.
+
+    Returns the affected visits in their previous state.
+    """
     time_ms = await session.tip_ms()
     from_ms = time_ms - contract.SETTLE_MS - DAY_MS
     found = await visits(session, session.identity, from_ms, from_ms + DAYS_MAX * DAY_MS)
@@ -347,7 +360,7 @@ async def tidy(session: Session) -> list[Found]:
 
 
 async def tidy_one(session: Session, found: Found, time_ms: int) -> bool:
-    """The same for one visit, at that block time. Returns whether there was anything to do."""
+    """Settle or refund one visit as of a block time, and return whether there was anything to do."""
     follows = found.follows(time_ms)
     if follows == "settle":
         await settle(session, found.id)
@@ -359,7 +372,7 @@ async def tidy_one(session: Session, found: Found, time_ms: int) -> bool:
 
 
 async def _moved(session: Session, found: Found) -> bool:
-    """Whether money still waited for a visit that is settled, or that its patient cancelled."""
+    """Collect or refund any fee still in escrow for a settled or cancelled visit, and return whether there was one."""
     if found.offer is None or not found.offer.fee:
         return False
     if found.visit.state == "cancelled":
@@ -367,17 +380,17 @@ async def _moved(session: Session, found: Found) -> bool:
     return found.visit.settled and bool(await plugins.offered("collect")(session, found.id))
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 async def _together(session: Session, *acts: Act) -> Committed:
-    """All as one transaction. Returns what became of the first."""
+    """Run calls as one transaction and return the first one's result."""
     done: Committed = (await as_one(session, *acts))[0]
     return done
 
 
 async def _in_time(session: Session) -> Session:
-    """The same session by the network's time: the clock of somebody's phone may be wrong by hours."""
+    """Return a copy of the session that uses the network's time, because a phone's clock may be hours off."""
     time_ms = await session.tip_ms()
     return Session(
         session.rpc, session.genesis, session.wallet, clock_ms=lambda: time_ms, sender=session.identity
@@ -385,7 +398,7 @@ async def _in_time(session: Session) -> Session:
 
 
 def _collecting(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
-    """Take the fee, with the fact that the act before makes."""
+    """Return a call that collects the fee with the fact that the preceding operation creates."""
     return lambda part: plugins.offered("collect")(part, visit, is_seen=False)
 
 
@@ -400,11 +413,13 @@ def _signed(
 
 
 async def _say(session: Session, key: SigningKey, name: str, body: Any, found: Found) -> Committed:
-    """What a side says with its own key: handed in by the clinic, or else by whoever runs this session's node. A clinic
-    cannot keep a patient from joining, or objecting."""
+    """Sign an operation with a patient's or clinician's key, and relay it through the clinic or else this node.
+
+    The fallback stops a clinic from preventing a patient from joining or objecting.
+    """
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     said = _signed(session, key, name, msgspec.structs.replace(body, act=carried.UNSIGNED), soon, None)
-    with suppress(Refused):  # silent, or not true: another institution's node knows better
+    with suppress(Refused):  # the clinic may be down or dishonest, so try another institution
         return await _carried(session, [said], found.visit.clinic)
     return await _carried(session, [said])
 
@@ -412,7 +427,7 @@ async def _say(session: Session, key: SigningKey, name: str, body: Any, found: F
 async def _carried(
     session: Session, acts: Sequence[Carried[Any]], institution: bytes | None = None
 ) -> Committed:
-    """Have acts handed in. Returns once this session's own node has them too: what it does not know did not happen."""
+    """Relay signed operations, and wait until this session's own node has certified them."""
     done = await carry(session.rpc, acts, institution=institution)
     return await session.rpc.wait(done.id, certified=True)
 
@@ -422,14 +437,13 @@ async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
 
 
 async def _tried(session: Session, operations: Sequence[Operation]) -> Committed:
-    """Submit what the ledger would not refuse: a refused transaction stands in the chain for good."""
+    """Dry-run operations and then submit them, because a rejected transaction stays in the chain permanently."""
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await _next_block_ms(session))
     return await session.submit(operations, certified=True)
 
 
 async def _next_block_ms(session: Session) -> int:
-    """When the next block will be. An idle network makes one every half minute: who waited for a moment need not wait
-    for that too."""
+    """Estimate the next block's time, so that a dry run need not wait for an idle network's half-minute block."""
     said = await session.rpc.status()
     tip_ms, clock = int(said["tip_time_ms"]), said.get("clock") or {}
     return max(tip_ms, int(clock["time_ms"])) if clock.get("quorum") else tip_ms

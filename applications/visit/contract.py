@@ -1,23 +1,24 @@
-"""Visits by video: hours that clinicians offer, places that patients book, and who came.
+"""Video visits: clinicians' availability, patients' bookings and signed attendance.
 
-A patient books with a *slip*, a key that is made for one visit. Who, why and where to call stands in a sealed letter
-for the clinic and the slip. The *desk* is a key that speaks for the clinician in these hours; the licence's
-own key signed for it, so that no employer invents hours.
+A patient books with a *booking token*, a key made for one visit. Their name, reason and contact details are in
+private data that only the clinic and the token can decrypt. The clinician's *session key* (`desk`) signs for them
+within one offer. The licence's own key authorises it, so an employer cannot invent availability.
 
-Both sides sign that they join, and by that the patient agrees to the form in force. So silence decides who pays:
+Both sides sign when they join, and the patient thereby agrees to the current consent form. These signatures decide
+whether the fee is owed:
 
-| patient joined | clinician joined | said | what follows |
+| patient joined | clinician joined | reported outcome | result |
 | --- | --- | --- | --- |
-| yes | yes | that it took place, by both | kept: the fee is owed at once |
-| yes | yes | by the clinician alone, and nobody objects within a day | kept: the fee is owed |
-| yes | yes | by the clinician alone, and the patient objects | the fee is not owed until the patient agrees |
-| yes | yes | nothing by the clinician | the fee is not owed |
-| no | yes, and waited ten minutes | that nobody came | missed: the fee is owed |
-| any | no | | the fee is not owed |
+| yes | yes | completed, signed by both | kept: the fee is owed immediately |
+| yes | yes | completed, by the clinician, with no objection within a day | kept: the fee is owed |
+| yes | yes | completed, by the clinician, and the patient objects | not owed unless the patient confirms |
+| yes | yes | none from the clinician | not owed |
+| no | yes, and waited ten minutes | missed | missed: the fee is owed |
+| any | no | | not owed |
 
-The fee waits elsewhere (`kernel.payments`), for the fact that it is owed. Where that does not come, it goes back by
-itself: this contract moves no money. It makes its facts where the clinic is the sender, whose they are. What others
-hand in for the patient is decided as well, and the clinic settles it.
+This contract moves no money. The fee is in escrow (`kernel.payments`) until a fact says that it is owed, and is
+otherwise refunded automatically. Facts belong to their sender, so they are created only when the clinic submits. If
+another member relays the patient's operation, the outcome is recorded and the clinic settles it later.
 """
 
 from __future__ import annotations
@@ -58,46 +59,46 @@ from consilium.ledger.api import OperationContext, Refused, StateReader, Tag, co
 MINUTE_MS: Final = 60 * 1000
 HOUR_MS: Final = 60 * MINUTE_MS
 PLACES_MAX: Final = 48
-"""Of one offer."""
+"""The maximum number of slots in one offer."""
 MINUTES_MIN: Final = 10
 MINUTES_MAX: Final = 240
-"""Of one place."""
+"""The maximum length of one slot."""
 LENGTH_MS_MAX: Final = DAY_MS
-"""Of one offer: it touches two days at most."""
+"""The maximum length of an offer, so that it spans at most two days."""
 AHEAD_MS_MAX: Final = 400 * DAY_MS
 OFFERS_MAX: Final = 256
-"""Of one institution that begin on one day."""
+"""The maximum number of an institution's offers that begin on one day."""
 SPANS_MAX: Final = 24
-"""Of one practitioner that begin on one day."""
+"""The maximum number of a practitioner's offers that begin on one day."""
 NOTICE_MS_MAX: Final = 14 * DAY_MS
 
 EARLY_MS: Final = 15 * MINUTE_MS
-"""So long before the start both can join."""
+"""How long before the start both sides can join."""
 WAIT_MS: Final = 10 * MINUTE_MS
-"""So long a clinician waits for a patient who does not come."""
+"""How long a clinician must wait before recording a visit as missed."""
 TALK_MS: Final = HOUR_MS
-"""So long after the end the two can still talk."""
+"""How long the call can continue after the slot ends."""
 SAY_MS: Final = DAY_MS
-"""So long after the end the clinician can say what became of the visit."""
+"""How long after the slot ends the clinician can record the outcome."""
 OBJECT_MS: Final = DAY_MS
-"""So long after that the patient can object."""
+"""How long the patient can object after the clinician records the outcome."""
 SETTLE_MS: Final = 14 * DAY_MS
-"""So long after the end all can be settled, and the fee waits."""
+"""How long after the slot ends the fee stays in escrow and the visit can be settled."""
 KEPT_MS: Final = 30 * DAY_MS
-"""So long after its end a visit stays, with its letter."""
+"""How long a visit and its booking note are retained after it ends."""
 RELIED_MS: Final = 400 * DAY_MS
-"""So long others can rely on a visit that was kept."""
+"""How long other applications can use the facts of a completed visit."""
 CLEARED_MAX: Final = 64
 DROP_WEIGHT: Final = 100
-"""Taking hours out of the lists of their day."""
+"""The execution cost of removing an offer from its day's lists."""
 
 _VISIT: Final = Tag("consilium/visit/id/1")
 
 REGION: Final = fields.Why(
-    "where the patient is during the visit, as a country or one of its parts: permits differ"
+    "the country or subdivision where the patient is during the visit, because permits are regional"
 )
-MONEY: Final = fields.Why("a price that the clinic shows to everybody: every node checks that so much waits")
-PLACE: Final = fields.Why("which of the offered places: nobody else can book it")
+MONEY: Final = fields.Why("a public price, so that every node can check the escrowed amount")
+PLACE: Final = fields.Why("the index of the booked slot, so that it cannot be booked twice")
 
 Region = Annotated[str, msgspec.Meta(pattern=r"^[A-Z]{2}(-[A-Z0-9]{1,3})?\Z", max_length=6), REGION]
 Place = Annotated[int, msgspec.Meta(ge=0, lt=PLACES_MAX), PLACE]
@@ -107,16 +108,18 @@ Currency = Annotated[codec.Bytes16, MONEY]
 Form = Annotated[codec.Bytes32, fields.DOCUMENT]
 Side = Literal["clinician", "patient"]
 State = Literal["booked", "cancelled", "disputed", "ended", "kept", "missed"]
-"""`ended`: the clinician alone says that it took place. `disputed`: the patient says that it did not."""
+"""A visit's state. In `ended`, only the clinician says that it took place. In `disputed`, the patient denies it."""
 
 
 # --- bodies ---------------------------------------------------------------------------------------------------------
 
 
 class Permit(codec.Wire, frozen=True):
-    """`visit.permit`: by an institution with the role `issuer`, that a practitioner may see patients who are in a
-    region. That of a country holds in all its parts. Said again, with a new end; one that is over takes it back. While
-    it holds, no other issuer changes it."""
+    """`visit.permit`: an `issuer` authorises a practitioner to see patients in a region.
+
+    A country's permit covers its subdivisions. Repeating it changes the end, and an end in the past revokes it. No
+    other issuer can change a current permit.
+    """
 
     practitioner: fields.Who
     region: Region
@@ -124,16 +127,17 @@ class Permit(codec.Wire, frozen=True):
 
 
 class UseForm(codec.Wire, frozen=True):
-    """`visit.form`: by an institution, which of its published documents patients agree to by joining. From then on
-    nobody can withdraw it."""
+    """`visit.form`: a clinic sets the published consent form that patients agree to. It can no longer be withdrawn."""
 
     document: Form
 
 
 class Offer(codec.Wire, frozen=True):
-    """`visit.offer`: by an institution, hours of a practitioner: so many places of so many minutes, one after the
-    other. `licence` is the `witness`'s credential, whose own key attests the offer. `desk` is made for these hours, and
-    speaks for the practitioner in them. Who cancels later than `notice_ms` before the start owes the fee."""
+    """`visit.offer`: a clinic offers `places` consecutive slots of `minutes` each with a practitioner.
+
+    `licence` is the credential of the `witness`, whose key co-signs the offer. `desk` is the practitioner's session
+    key for this offer. A patient who cancels less than `notice_ms` before the start owes the fee.
+    """
 
     offer: fields.Id
     licence: fields.Id
@@ -148,16 +152,21 @@ class Offer(codec.Wire, frozen=True):
 
 
 class Withdraw(codec.Wire, frozen=True):
-    """`visit.withdraw`: by its institution: nobody books these hours any more. They are the practitioner's again once
-    no place is taken: cancel the visits, and say it again."""
+    """`visit.withdraw`: the clinic closes an offer to new bookings.
+
+    The practitioner's time is released only if no slot is booked, so cancel the visits and then withdraw again.
+    """
 
     offer: fields.Id
 
 
 class Book(codec.Wire, frozen=True):
-    """`visit.book`: by the institution that offers the place, with the word of the slip's `key`. The visit's id follows
-    from that key (`visit_of`). `text` is a sealed letter. The fee waits already, for the fact `visit.owed` about this
-    visit, until `pledged_until_ms`: set aside by `payer`, or in a voucher."""
+    """`visit.book`: the offering clinic relays a booking signed with the booking token's `key`.
+
+    The visit's id is derived from that key (`visit_of`). `text` is the digest of the encrypted booking note. The
+    fee must already be in escrow, from `payer` or a voucher, for this visit's `visit.owed` fact until
+    `pledged_until_ms`.
+    """
 
     offer: fields.Id
     place: Place
@@ -170,8 +179,10 @@ class Book(codec.Wire, frozen=True):
 
 
 class Join(codec.Wire, frozen=True):
-    """`visit.join`: by any member, with the word of the slip (`patient`) or of the desk (`clinician`): that side is
-    there. The patient agrees to the form by it. Said again, it changes nothing."""
+    """`visit.join`: any member relays a check-in, signed with the patient's token or the clinician's session key.
+
+    The patient thereby agrees to the consent form. Repeating it has no effect.
+    """
 
     visit: fields.Id
     side: Annotated[Side, fields.CLOSED]
@@ -180,8 +191,7 @@ class Join(codec.Wire, frozen=True):
 
 
 class End(codec.Wire, frozen=True):
-    """`visit.end`: by its institution, with the word of the desk: that the visit took place, or that the patient
-    `missed` it."""
+    """`visit.end`: the clinic records a visit as completed or `missed`, signed with the clinician's session key."""
 
     visit: fields.Id
     missed: Annotated[bool, fields.CLOSED]
@@ -189,37 +199,46 @@ class End(codec.Wire, frozen=True):
 
 
 class Confirm(codec.Wire, frozen=True):
-    """`visit.confirm`: by any member, with the word of the slip: that the visit took place, as the clinician says. It
-    stands behind `visit.end` in the same transaction where the patient signs at once."""
+    """`visit.confirm`: any member relays the patient's signed confirmation that the visit took place.
+
+    If the patient signs immediately, it follows `visit.end` in the same transaction.
+    """
 
     visit: fields.Id
     act: Annotated[carried.CarriedAct, fields.PROOF]
 
 
 class Object(codec.Wire, frozen=True):
-    """`visit.object`: by any member, with the word of the slip, within a day: that the visit did not take place."""
+    """`visit.object`: any member relays the patient's signed objection, within a day, that the visit did not take
+    place.
+    """
 
     visit: fields.Id
     act: Annotated[carried.CarriedAct, fields.PROOF]
 
 
 class Settle(codec.Wire, frozen=True):
-    """`visit.settle`: by its institution, once the patient has not objected for a day, or where another member handed
-    in what the patient said: what follows becomes facts."""
+    """`visit.settle`: the clinic creates the facts for a visit's outcome.
+
+    This is needed after a day without objection, or if another member relayed the patient's operation.
+    """
 
     visit: fields.Id
 
 
 class Cancel(codec.Wire, frozen=True):
-    """`visit.cancel`: by its institution, until it is kept or missed: nothing is owed. Or by any member with the word
-    of the slip, before the start; later than the notice, that is as not coming."""
+    """`visit.cancel`: the clinic or the patient cancels a visit.
+
+    The clinic can cancel at no charge until the visit is kept or missed. Any member can relay the patient's
+    cancellation before the start; within the notice period it counts as missed.
+    """
 
     visit: fields.Id
     act: Annotated[carried.CarriedAct | None, fields.PROOF]
 
 
 class Clear(codec.Wire, frozen=True):
-    """`visit.clear`: by anybody, of offers and visits that ended thirty days ago. Others are left alone."""
+    """`visit.clear`: anyone deletes offers and visits that ended at least thirty days ago. Others are skipped."""
 
     ids: Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=CLEARED_MAX), fields.ID]
 
@@ -228,21 +247,21 @@ class Clear(codec.Wire, frozen=True):
 
 
 class Permitted(codec.Wire, frozen=True):
-    """That a practitioner may see patients in a region, which are the key."""
+    """A permit to see patients, keyed by practitioner and region."""
 
     issuer: fields.Who
     until_ms: fields.Instant
 
 
 class FormInForce(codec.Wire, frozen=True):
-    """What patients of an institution agree to, since when."""
+    """A clinic's current consent form and when it took effect."""
 
     document: Form
     since_ms: fields.Time
 
 
 class Span(codec.Wire, frozen=True):
-    """Hours of an offer."""
+    """The period that an offer covers."""
 
     offer: fields.Id
     from_ms: fields.Instant
@@ -250,14 +269,16 @@ class Span(codec.Wire, frozen=True):
 
 
 class Busy(codec.Wire, frozen=True):
-    """A practitioner's hours that begin on a day, which are the key: at whatever institution, they never overlap."""
+    """A practitioner's offers that begin on one day, across all institutions. They never overlap."""
 
     spans: Annotated[list[Span], msgspec.Meta(max_length=SPANS_MAX), fields.PARTS]
 
 
 class Offered(codec.Wire, frozen=True):
-    """An offer in state. `places` has the visit that took each, or None; `cancelled` are the last that left theirs:
-    money may wait for them."""
+    """An offer's state. `places` has the visit id for each slot, or None if it is free.
+
+    `cancelled` lists the most recently cancelled visits, whose fees may still be in escrow.
+    """
 
     clinic: fields.Who
     practitioner: fields.Who
@@ -275,8 +296,11 @@ class Offered(codec.Wire, frozen=True):
 
 
 class Visit(codec.Wire, frozen=True):
-    """A visit in state. Its room is open from `opens_ms` to `closes_ms`. `patient_ms` and `clinician_ms` say when each
-    joined, `said_ms` when the clinician said that it took place; `settled`, that the facts were made."""
+    """A visit's state. Its signaling channel is open from `opens_ms` to `closes_ms`.
+
+    `patient_ms` and `clinician_ms` are the check-in times, and `said_ms` is when the clinician recorded it as
+    completed. `settled` means that its facts have been created.
+    """
 
     state: Annotated[State, fields.CLOSED]
     clinic: fields.Who
@@ -299,14 +323,14 @@ class Visit(codec.Wire, frozen=True):
 
 
 class HoursChanged(codec.Wire, frozen=True):
-    """The data of `visit.hours`: an offer is new, or `withdrawn`."""
+    """The data of `visit.hours`: an offer was created or `withdrawn`."""
 
     offer: fields.Id
     withdrawn: Annotated[bool, fields.CLOSED]
 
 
 class Changed(codec.Wire, frozen=True):
-    """The data of `visit.changed`: in which state the visit is, and who has joined."""
+    """The data of `visit.changed`: the visit's state and who has joined."""
 
     visit: fields.Id
     state: Annotated[State, fields.CLOSED]
@@ -314,119 +338,128 @@ class Changed(codec.Wire, frozen=True):
     clinician: Annotated[bool, fields.CLOSED]
 
 
-# --- refusals -------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 BAD_HOURS: Final = Refusal(
     "visit.bad_hours",
-    "The hours are in the past, too far ahead or too long, begin within a minute, or have a fee without a currency.",
-    "An offer begins on a whole minute within the next 400 days, and lasts a day at most.",
+    "The offer is in the past, too far ahead, too long or not on a whole minute, or its fee or notice "
+    "period is invalid.",
+    "Start on a whole minute within 400 days, offer at most one day, and give a fee together with its "
+    "currency.",
 )
-BEGUN: Final = Refusal("visit.begun", "The visit's time has begun.", "Join it, or book another place.")
+BEGUN: Final = Refusal(
+    "visit.begun", "This appointment has already started.", "Join it, or book another time."
+)
 CLOSED: Final = Refusal(
     "visit.closed",
-    "The visit is over for this: it was cancelled, missed or ended, or too much time has passed.",
-    "Look at the visit (`consilium visit show`): it says what became of it, and what is still possible.",
+    "The visit's state no longer allows this: it was cancelled, missed or ended, or the deadline has passed.",
+    "`consilium visit show` gives the visit's state and what you can still do.",
 )
 FORM_OUT_OF_DATE: Final = Refusal(
     "visit.form_out_of_date",
-    "The clinic has another form of consent in force by now, or none.",
-    "Read the form in force, and sign again. A patient who has not seen it yet owes nothing for not coming.",
+    "The clinic's consent form has changed, or the clinic has not set one.",
+    "Read the current form and sign again. A patient who has not seen it yet is not charged for missing the "
+    "visit.",
 )
 STATES: Final[Mapping[State, str]] = {
-    "booked": "nobody has said yet what became of it",
+    "booked": "its outcome has not been recorded",
     "cancelled": "it was cancelled",
     "disputed": "the patient says that it did not take place",
     "ended": "the clinician has said that it took place",
     "kept": "it took place",
     "missed": "the patient missed it",
 }
-"""What is said of a visit that is closed for something."""
+"""The description of each state for `visit.closed` errors."""
 NOBODY_WAITED: Final = Refusal(
     "visit.nobody_waited",
-    "The clinician has not waited for ten minutes from the start, within the visit's time.",
+    "The visit cannot be recorded as missed until the clinician has waited ten minutes within its slot.",
     "Wait for the patient until the ten minutes are over.",
 )
 NOT_JOINED: Final = Refusal(
     "visit.not_joined",
-    "Not both sides have signed that they joined.",
-    "Join first (`consilium visit join`), as long as the visit's time lasts. Who did not join in time was not there: "
-    "the clinic cancels the visit, or says that it was missed.",
+    "The visit cannot be ended, because the patient or the clinician has not joined it.",
+    "Join with `consilium visit join` before the slot ends. Anyone who did not join in time counts as "
+    "absent: the clinic then cancels the visit or records it as missed.",
 )
 NOT_LICENSED: Final = Refusal(
     "visit.not_licensed",
-    "The clinician's licence does not hold at the time of the visit, or was taken back.",
-    "Nothing is owed for the visit. Book another clinician; the clinic renews the licence first.",
+    "The clinician's licence is not valid at the time of the visit, or has been revoked.",
+    "You owe nothing for the visit. Book another clinician, or wait until the clinic renews the licence.",
 )
 NOT_PERMITTED: Final = Refusal(
     "visit.not_permitted",
-    "The clinician may not see patients in that region, or not any more at the time of the visit.",
-    "Book a clinician who may, or ask an institution with the role issuer (`consilium visit permit`).",
+    "The clinician is not authorised to see patients in that region at the time of the visit.",
+    "Book a clinician who is authorised, or ask an institution with the issuer role (`consilium visit "
+    "permit`).",
 )
 NOT_PLEDGED: Final = Refusal(
     "visit.not_pledged",
-    "The fee does not wait for this visit: not so much, not for this clinic, or not long enough.",
-    "Set the fee aside in the same transaction, right before the booking.",
+    "The visit's fee is not in escrow for the right amount, clinic and period.",
+    "Put the fee in escrow in the same transaction, immediately before the booking.",
 )
 NOT_THE_CLINIC: Final = Refusal(
-    "visit.not_the_clinic", "The visit, or the offer, is another institution's.", "Ask that institution."
+    "visit.not_the_clinic", "The visit or offer belongs to another institution.", "Ask that institution."
 )
 NOT_YET: Final = Refusal(
     "visit.not_yet",
-    "It is too early for that: both join from fifteen minutes before the start on, and a patient has a day to object.",
-    "The message says from when on.",
+    "It is too early: joining opens fifteen minutes before the start, and settling must wait for the "
+    "patient's day to object.",
+    "Try again from the time that the message gives.",
 )
 OVERLAPPING: Final = Refusal(
     "visit.overlapping",
-    "The practitioner has offered hours at that time, here or at another institution, or too many on that day.",
-    "Choose other hours, or withdraw the others first.",
+    "The practitioner already has an offer at that time, at this or another institution, or too many offers "
+    "on that day.",
+    "Choose another time, or withdraw the other offer first.",
 )
 PERMITTED_BY_ANOTHER: Final = Refusal(
     "visit.permitted_by_another",
-    "Another issuer says so already, and answers for it.",
-    "Ask that issuer, or wait until its word ends.",
+    "Another issuer has already authorised this practitioner for the region.",
+    "Ask that issuer to change the permit, or wait until it expires.",
 )
 SLIP_USED: Final = Refusal(
     "visit.slip_used",
-    "A visit was booked with this slip already.",
-    "Look at it. Each visit takes a new slip.",
+    "A visit has already been booked with this booking code.",
+    "Check that visit with `consilium visit show`. Each booking needs a new code.",
 )
 STANDS: Final = Refusal(
     "visit.stands",
-    "None of these ended thirty days ago.",
-    "Wait: what is to be settled needs them for so long.",
+    "None of these visits or offers ended at least thirty days ago, so none can be removed.",
+    "Try again later. They are retained for thirty days so that they can be settled.",
 )
 TAKEN: Final = Refusal(
     "visit.taken",
-    "The place is taken, or is not offered any more.",
+    "This appointment slot is already booked or is no longer offered.",
     "Choose another (`consilium visit offers`).",
 )
 TOO_MANY: Final = Refusal(
     "visit.too_many",
     "The institution has 256 offers on that day already.",
-    "Offer longer hours instead of more.",
+    "Use fewer offers with more slots each.",
 )
 UNKNOWN: Final = Refusal(
     "visit.unknown",
-    "There is no such visit or offer: it is gone after its end, or it is of another network.",
-    "Look at the slip, and at the network.",
+    "The visit or offer does not exist. It may have been removed after it ended, or belong to another "
+    "network.",
+    "Check the booking code and the network.",
 )
 
 PERMITS: Final = application_slot("visit", "permits", (ID_BYTES, 6), Permitted, 32)
 FORMS: Final = application_slot("visit", "forms", (ID_BYTES,), FormInForce, 48)
 BUSY: Final = application_slot("visit", "busy", (ID_BYTES, 4), Busy, 1_024)
 DAYS: Final = ExpiringList("visit", "days", (ID_BYTES, 4), OFFERS_MAX, TOO_MANY)
-"""What an institution offers that begins on a day, until all of it can be settled."""
+"""An institution's offers that begin on one day, listed until their settlement period ends."""
 OFFERS: Final = application_slot("visit", "offers", (ID_BYTES,), Offered, 2_048)
 VISITS: Final = application_slot("visit", "visits", (ID_BYTES,), Visit, 384)
 HOURS: Final = EventKind("visit.hours", HoursChanged)
 CHANGED: Final = EventKind("visit.changed", Changed)
 
 OWED: Final = FactKind("visit.owed")
-"""About a visit: its fee goes to the clinic."""
+"""The fact that releases a visit's fee to the clinic."""
 KEPT: Final = FactKind("visit.kept")
-"""About a visit: a claim can rest on it."""
+"""The fact that a visit took place, on which a claim can be based."""
 ATTENDED: Final = FactKind("visit.attended")
-"""About a slip's key (`earning.about_key`): whoever has it earns by it."""
+"""The fact that lets a booking token's holder claim a reward (`earning.about_key`)."""
 
 LETTER: Final = LetterKind(
     VISITS, digest="text", readers=("clinic", "key"), until="until_ms", kept_ms=KEPT_MS
@@ -435,28 +468,32 @@ ROOM: Final = RoomKind(VISITS, sides=("key", "desk"), opens="opens_ms", until="c
 """Side 0 is the patient, side 1 the clinician."""
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def visit_of(key: bytes) -> bytes:
-    """The id of the visit that is booked with a slip of this key (16 bytes): one slip, one visit.
+    """Derive the 16-byte visit id from a booking token's public key, so that each token books one visit.
 
-    It differs from `about_key`: whoever has a key can use up any fact about that, and a fee or claim needs its own."""
+    It differs from `about_key`, because a key's holder can consume any fact about that, and a fee or claim needs
+    its own subject.
+    """
     return bytes(_VISIT.digest(key)[:ID_BYTES])
 
 
 def day_key(time_ms: int) -> bytes:
-    """The day of a block time, as keys of state have it."""
+    """Encode the day of a block time for a state key."""
     return (time_ms // DAY_MS).to_bytes(4, "big")
 
 
 def pledged_until_ms(until_ms: int) -> int:
-    """Until when the fee waits for a visit that ends at `until_ms`."""
+    """Return when the escrow expires for a visit that ends at `until_ms`."""
     return until_ms + SETTLE_MS
 
 
 def may_see(state: StateReader, practitioner: bytes, region: str, time_ms: int) -> bool:
-    """Whether an issuer who still is one permits the practitioner to see patients there, at that block time."""
+    """Return whether the practitioner has a permit for the region at `time_ms`, from an issuer who still has that
+    role.
+    """
     for part in dict.fromkeys((region, region[:2])):
         known = PERMITS.get(state, practitioner, _region_key(part))
         if (
@@ -469,8 +506,7 @@ def may_see(state: StateReader, practitioner: bytes, region: str, time_ms: int) 
 
 
 def require_able(state: StateReader, offer: Offered, region: str, time_ms: int) -> None:
-    """That the clinician may see a patient there at that block time, as far as is known now. Raises a refusal that says
-    what is in the way."""
+    """Raise `visit.not_licensed` or `visit.not_permitted` unless the clinician may see a patient there at `time_ms`."""
     problem = identity.standing(state, offer.practitioner) or credentials.problem_of(
         state, offer.licence, offer.practitioner, credentials.LICENCE, time_ms
     )
@@ -481,13 +517,13 @@ def require_able(state: StateReader, offer: Offered, region: str, time_ms: int) 
 
 
 def require_form(state: StateReader, clinic: bytes, document: bytes) -> None:
-    """That this is the clinic's form in force. Raises a refusal."""
+    """Raise `visit.form_out_of_date` unless this document is the clinic's current consent form."""
     known = FORMS.get(state, clinic)
     if known is None or known.document != document:
         raise FORM_OUT_OF_DATE("there is none" if known is None else known.document.hex())
 
 
-# --- handlers: what is offered --------------------------------------------------------------------------------------
+# --- handlers: availability -------------------------------------------------------------------------------------------
 
 
 def _permit(body: Permit, context: OperationContext) -> None:
@@ -495,7 +531,7 @@ def _permit(body: Permit, context: OperationContext) -> None:
     identity.require_role(state, context.sender, identity.ISSUER)
     who = identity.IDENTITIES.get(state, body.practitioner)
     if who is None or who.kind != identity.PRACTITIONER or who.sponsor == context.sender:
-        raise NOT_PERMITTED("an issuer permits practitioners of others, and not its own")
+        raise NOT_PERMITTED("an issuer can authorise only other institutions' practitioners")
     key = (body.practitioner, _region_key(body.region))
     known = PERMITS.get(state, *key)
     if (
@@ -522,7 +558,7 @@ def _form(body: UseForm, context: OperationContext) -> None:
 def _offer(body: Offer, context: OperationContext) -> None:
     state = context.state
     if identity.require(state, context.sender).kind != identity.INSTITUTION:
-        raise NOT_THE_CLINIC("institutions offer hours")
+        raise NOT_THE_CLINIC("only an institution can offer appointments")
     until_ms = _end_of(body, context.time_ms)
     if OFFERS.get(state, body.offer) is not None:
         raise TAKEN(f"the id {body.offer.hex()}")
@@ -560,9 +596,12 @@ def _end_of(body: Offer, time_ms: int) -> int:
 
 
 def _require_practitioner(body: Offer, context: OperationContext, until_ms: int) -> bytes:
-    """Who attests the offer with the licence's own key, and will still have the licence then."""
+    """Return the practitioner who co-signed the offer with their licence's key.
+
+    The licence must last until its end.
+    """
     if body.witness is None:
-        raise NOT_LICENSED("the practitioner's word is missing")
+        raise NOT_LICENSED("the practitioner's signature is missing")
     bare = msgspec.structs.replace(body, witness=None)
     require_attested(body.witness, "visit.offer", bare, context)
     who = body.witness.identity
@@ -572,7 +611,7 @@ def _require_practitioner(body: Offer, context: OperationContext, until_ms: int)
 
 
 def _occupy(identifier: bytes, offer: Offered, context: OperationContext) -> None:
-    """Write down the practitioner's hours. An offer lasts a day at most, so only neighbouring days can overlap."""
+    """Reserve the practitioner's time. An offer lasts at most a day, so only adjacent days can overlap."""
     state, who = context.state, offer.practitioner
     for at_ms in (offer.from_ms - DAY_MS, offer.from_ms, offer.from_ms + DAY_MS):
         busy = BUSY.get(state, who, day_key(at_ms))
@@ -640,7 +679,7 @@ def _book(body: Book, context: OperationContext) -> None:
 
 
 def _require_new(visit: bytes, key: bytes, context: OperationContext) -> None:
-    """A slip serves once. Facts outlive their visit: a second one could not be made."""
+    """Reject a booking token that was used before. Its facts outlive the visit and could not be created again."""
     facts = ((OWED, visit), (KEPT, visit), (ATTENDED, about_key(key)))
     is_known = VISITS.get(context.state, visit) is not None or any(
         fact.stands(context.state, context.time_ms, context.sender, about) for fact, about in facts
@@ -692,7 +731,7 @@ def _end(body: End, context: OperationContext) -> None:
 
 
 def _require_missed(visit: Visit, context: OperationContext) -> None:
-    """The patient could have come, and did not, and the clinician waited."""
+    """Check that the patient could have joined but did not, and that the clinician waited."""
     if visit.patient_ms is not None:
         raise CLOSED("the patient has joined")
     if visit.clinician_ms is None:
@@ -704,7 +743,7 @@ def _require_missed(visit: Visit, context: OperationContext) -> None:
 
 
 def _require_open_to_patient(visit: Visit, context: OperationContext) -> None:
-    """Who would be refused at the door, or has to read another form first, has not stayed away."""
+    """Check that the patient could join. An invalid licence or permit, or a changed form, is not their absence."""
     require_form(context.state, visit.clinic, visit.form)
     require_able(
         context.state, _offer_of(visit, context), visit.region, min(context.time_ms, visit.until_ms - 1)
@@ -772,7 +811,7 @@ def _cancel(body: Cancel, context: OperationContext) -> None:
 
 
 def _is_late(visit: Visit, context: OperationContext) -> bool:
-    """Whether the fee is owed by whoever cancels now: not for a visit that the patient could not have."""
+    """Return whether cancelling now makes the fee due. It never does if the patient could not have had the visit."""
     offer = _offer_of(visit, context)
     if not offer.fee or context.time_ms < visit.from_ms - offer.notice_ms:
         return False
@@ -800,7 +839,7 @@ def _clear(body: Clear, context: OperationContext) -> None:
         raise STANDS()
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _region_key(region: str) -> bytes:
@@ -808,7 +847,7 @@ def _region_key(region: str) -> bytes:
 
 
 def _offered(identifier: bytes, context: OperationContext) -> Offered:
-    """An offer of the sender's."""
+    """Return an offer after checking that it belongs to the sender."""
     offer = OFFERS.get(context.state, identifier)
     if offer is None:
         raise UNKNOWN(identifier.hex())
@@ -841,7 +880,7 @@ def _own(identifier: bytes, context: OperationContext) -> Visit:
 def _require_word(
     body: Join | End | Confirm | Object | Cancel, operation: str, key: bytes, context: OperationContext
 ) -> None:
-    """The visit's states let nothing through twice: no act need be remembered."""
+    """Verify a relayed signature. No replay record is needed, because the visit's states allow each step only once."""
     if body.act is not None:
         bare = msgspec.structs.replace(body, act=None)
         carried.require(body.act, operation, bare, key, context, once=False)
@@ -850,7 +889,7 @@ def _require_word(
 def _finish(
     identifier: bytes, visit: Visit, state: Literal["kept", "missed"], context: OperationContext
 ) -> None:
-    """The visit is kept or missed, and the clinic's facts say so: another sender's would be another's."""
+    """Mark a visit as kept or missed. Facts belong to their sender, so create them only if that is the clinic."""
     is_own = context.sender == visit.clinic
     if is_own:
         offer = _offer_of(visit, context)
@@ -868,7 +907,7 @@ def _with_place(offer: Offered, place: int, by: bytes | None) -> Offered:
 
 
 def _free_hours(identifier: bytes, offer: Offered, context: OperationContext) -> None:
-    """They are the practitioner's again."""
+    """Release the practitioner's reserved time for an offer."""
     state, day = context.state, day_key(offer.from_ms)
     busy = BUSY.get(state, offer.practitioner, day)
     spans = [one for one in ([] if busy is None else busy.spans) if one.offer != identifier]

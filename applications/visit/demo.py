@@ -1,4 +1,4 @@
-"""`consilium demo visit`: a visit that is booked from home, where both sides sign that they came, and its fee."""
+"""`consilium demo visit`: a visit booked from home, signed attendance by both sides, and its fee."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ FEE: Final = "40.00 EUR"
 GIFT: Final = "100.00"
 MINUTES: Final = 20
 AHEAD_MS: Final = 5 * contract.MINUTE_MS
-"""Both can join at once: the door is open for fifteen minutes before."""
+"""Within the fifteen minutes before the start, so that both sides can join immediately."""
 
 
 class Doctor(NamedTuple):
-    """A clinician, with the licence that a board issued."""
+    """A clinician's wallet and the licence that a medical board issued."""
 
     wallet: Wallet
     licence: bytes
 
 
 async def tell(stage: Stage) -> None:
-    """The whole story. Each sentence is printed after its act."""
+    """Run the demo, printing each step after it has happened."""
     teller, sessions = stage.teller, stage.sessions
     hill, lake, board = sessions[HILL], sessions[LAKE], sessions[BOARD]
     home = demo_actors.visitor(sessions[HARBOUR])
@@ -39,13 +39,14 @@ async def tell(stage: Stage) -> None:
     await client.form(hill, form)
     voucher = await plugins.offered("gift")(board, "EUR", GIFT, hill.clock_ms + 90 * DAY_MS)
 
-    teller.heading("A clinician offers hours")
+    teller.heading("A clinician offers appointments")
     begins_ms = hill.clock_ms + AHEAD_MS
     begins_ms += -begins_ms % contract.MINUTE_MS
     hours = await _offer(stage, hill, doctor, begins_ms)
     teller.tell(
-        f"{DOCTOR} of {INSTITUTIONS[HILL]} sees patients by video from {written(begins_ms)} on. The licence's own key "
-        f"signed for these hours, so no employer invents them. {INSTITUTIONS[LAKE]} offers the same hours:"
+        f"{DOCTOR} of {INSTITUTIONS[HILL]} offers video visits from {written(begins_ms)}. The offer is "
+        f"signed with the licence's own key, so an employer cannot invent it. {INSTITUTIONS[LAKE]} tries to "
+        "offer the same time:"
     )
     await stage.refused(client.offer(lake, *doctor, begins_ms, minutes=MINUTES, places=1), "visit")
 
@@ -54,31 +55,33 @@ async def tell(stage: Stage) -> None:
         home, hours, 0, Letter(PATIENT, reason="My knee hurts"), region="DE-BY", voucher=voucher
     )
     teller.tell(
-        f"{PATIENT}, an invented patient, has no account here. She has a slip, made for this one visit, and {FEE} of "
-        "her voucher wait. Who she is and why she comes, only the clinic reads. She presents the slip a second time:"
+        f"{PATIENT}, a fictional patient, has no account. She gets a booking code for this one visit, and "
+        f"{FEE} of her voucher is held. Only the clinic can read who she is and why she is coming. She tries "
+        "to book again with the same code:"
     )
     await stage.refused(
         client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher, own=own), "visit"
     )
 
-    teller.heading("Both sign that they came, so silence decides who pays")
+    teller.heading("Signed attendance decides whether the fee is owed")
     desk = desk_of(doctor.wallet, hill.chain_id, hours.id)
     await client.join(home, own)
     teller.tell(
-        f"She is there, and agrees to the clinic's form by that. {DOCTOR} is not, and says that they met:"
+        f"She joins, and thereby agrees to the clinic's consent form. {DOCTOR} has not joined, but tries to "
+        "record the visit as completed:"
     )
     await stage.refused(client.end(hill, desk, own.visit), "visit")
     await client.join(hill, desk, visit=own.visit)
     agreed = client.confirming(home, own, hill.clock_ms + DAY_MS)
     await client.end(hill, desk, own.visit, confirmed=agreed)
-    teller.tell("They meet, and sign both that the visit took place:")
-    await _left(stage, home, voucher, f"{FEE} went to {INSTITUTIONS[HILL]}, in the same moment.")
+    teller.tell("They meet, and both sign that the visit took place:")
+    await _left(stage, home, voucher, f"{FEE} went to {INSTITUTIONS[HILL]} in the same transaction.")
 
-    teller.heading("What the clinic cancels costs nothing")
+    teller.heading("If the clinic cancels, there is no charge")
     second: Slip = await client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher)
-    await _left(stage, home, voucher, "She books again, and another 40 euros wait.")
+    await _left(stage, home, voucher, "She books again, and another 40 euros are held.")
     await client.cancel(hill, second.visit)
-    await _left(stage, home, voucher, "The clinic cancels, and they are hers again.")
+    await _left(stage, home, voucher, "The clinic cancels, and the money is refunded.")
     teller.tell("The video call itself takes place in the portal.")
 
 
@@ -94,7 +97,7 @@ async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) 
     made, _ = await client.offer(clinic, *doctor, begins_ms, minutes=MINUTES, places=3, fee=fee)
     offered = await clinic.state(contract.OFFERS, made)
     if offered is None:
-        raise Refused("demo.failed", "the hours are not there")
+        raise Refused("demo.failed", "the offer was not found")
     return Hours(made, offered)
 
 

@@ -1,4 +1,4 @@
-"""What the clients of visits refuse beside the contract."""
+"""Client-side errors of the video visit application."""
 
 from __future__ import annotations
 
@@ -8,23 +8,24 @@ from consilium.contracts.api import Refusal, declared
 
 BAD_CODE: Final = Refusal(
     "visit.bad_code",
-    "This is no code of a visit.",
-    "Type it as it was shown when the visit was booked: VISIT and seven groups of four letters and digits.",
+    "This is not a valid booking code for a visit.",
+    "Type it exactly as it was shown when you booked: VISIT followed by seven groups of four letters and "
+    "digits.",
 )
 BAD_LETTER: Final = Refusal(
     "visit.bad_letter",
-    "What was written for the clinic is too long, or does not open with this key.",
-    "Shorten the reason. Where it does not open, ask the patient on the phone.",
+    "The booking details are too long, do not match the booking, or cannot be decrypted with this key.",
+    "Shorten the reason for the visit. If the clinic cannot read the details, it should ask the patient.",
 )
 NOT_PAID: Final = Refusal(
     "visit.not_paid",
-    "The visit has a fee, and no voucher was given that covers it for long enough.",
-    "Give a voucher (`--voucher`) with at least the fee, which lasts until two weeks after the visit.",
+    "The visit has a fee, and no voucher was given that covers it and is valid for long enough.",
+    "Use `--voucher` with a voucher that covers the fee and is valid until two weeks after the visit.",
 )
 NO_SUCH_TIME: Final = Refusal(
     "visit.no_such_time",
-    "The clinic offers no free place then.",
-    "`consilium visit offers` lists the free places, in your own time.",
+    "The clinic has no free appointment at that time.",
+    "`consilium visit offers` lists the free times in your time zone.",
 )
 
 REFUSALS: Final = declared(BAD_CODE, BAD_LETTER, NOT_PAID, NO_SUCH_TIME)

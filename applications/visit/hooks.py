@@ -1,4 +1,4 @@
-"""What other applications do with visits (`appkit.hooks`)."""
+"""The hooks that let other applications reward visits (`appkit.hooks`)."""
 
 from __future__ import annotations
 
@@ -11,15 +11,18 @@ from consilium.client import named_file
 from consilium.ledger.api import SigningKey
 
 _SLIP: Final = re.compile(rf"(?:^|[#/=])\s*{booking_token.WORD}[^#/=.]*$", re.IGNORECASE)
-"""The word begins the last part: names of files and hosts have it too."""
+"""Matches a booking code only in the last part of a link, because file and host names may also contain the word."""
 
 
 def earned_by() -> tuple[str, ...]:
-    """The facts about a slip's key."""
+    """Return the names of the facts that can be rewarded."""
     return (contract.ATTENDED.name,)
 
 
 def earning_key(text: str) -> SigningKey | None:
-    """The key by which a patient earns something with a visit, of its slip; None where the text names something
-    else. Raises Refused `visit.bad_code` where a letter of the slip is wrong."""
+    """Return the key for claiming a reward from a booking code, or None if `text` is something else.
+
+    Raises:
+        Refused: `visit.bad_code` if the code contains a typing error.
+    """
     return booking_token.read(text).signing if _SLIP.search(text) and named_file(text) is None else None

@@ -1,7 +1,7 @@
-"""What clinicians do about visits at the portal, in the name of their clinic (`appkit.staff_actions`).
+"""The portal actions with which clinicians manage visits on behalf of their clinic (`appkit.staff_actions`).
 
-They sign on their own device: hours with the key of their licence, and the end of a visit with the desk's key. The
-clinic hands it in. Everybody sees and does what is about their own hours, and about nobody else's.
+Clinicians sign on their own device: offers with their licence's key, and outcomes with their session key. The
+clinic submits them. Each clinician can see and change only their own offers and visits.
 """
 
 from __future__ import annotations
@@ -16,46 +16,48 @@ from consilium.applications.visit import client, contract
 from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, codec
 
 LETTERS_MAX: Final = contract.PLACES_MAX
-"""That are asked for at a time."""
+"""The maximum number of booking notes in one request."""
 
 Id = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
 Body = Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{2})+\Z", max_length=2 * OPERATION_BODY_BYTES_MAX)]
 
 
 class Offering(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The body of a `visit.offer` (hexadecimal), which the practitioner attested."""
+    """A request with the hexadecimal body of a `visit.offer` that the practitioner co-signed."""
 
     body: Body
 
 
 class OfOffer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Hours of one's own."""
+    """A request about one of the clinician's own offers."""
 
     offer: Id
 
 
 class OfVisit(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A visit in one's own hours."""
+    """A request about one of the clinician's own visits."""
 
     visit: Id
 
 
 class OfVisits(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Visits in one's own hours."""
+    """A request about several of the clinician's own visits."""
 
     visits: Annotated[list[Id], msgspec.Meta(max_length=LETTERS_MAX)]
 
 
 class Ending(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The body of a `visit.end`, with the desk's word; and that of a `visit.confirm`, where the patient signed too."""
+    """A request with a signed `visit.end` body and, if the patient signed too, a `visit.confirm` body."""
 
     end: Body
     confirm: Body | None = None
 
 
 class Comes(msgspec.Struct, frozen=True):
-    """Who comes, as they wrote it. `patient` is their account here (hexadecimal), if they want notes in their chart;
-    all is empty where the letter is not there yet, or does not open."""
+    """A patient's booking details, which are empty if the note has not arrived or cannot be decrypted.
+
+    `patient` is their account id in hexadecimal, if they want notes in their chart.
+    """
 
     visit: str
     name: str = ""
@@ -66,35 +68,37 @@ class Comes(msgspec.Struct, frozen=True):
 
 
 class Done(msgspec.Struct, frozen=True):
-    """It stands on the ledger, since that block time."""
+    """The response to a successful action, with the block time at which it was committed."""
 
     time_ms: int
 
 
 async def offer(desk: Desk, asked: Offering) -> Done:
-    """Offer hours that whoever is logged in signed."""
+    """Submit an offer that the logged-in clinician signed."""
     body = codec.decode(bytes.fromhex(asked.body), contract.Offer, OPERATION_BODY_BYTES_MAX)
     if body.witness is None or body.witness.identity != desk.person:
-        raise contract.NOT_LICENSED("somebody else is logged in")
+        raise contract.NOT_LICENSED("the offer was not signed by the logged-in clinician")
     return Done((await client.offer_signed(desk.session, body)).time_ms)
 
 
 async def withdraw(desk: Desk, asked: OfOffer) -> Done:
-    """Let nobody book these hours any more."""
+    """Close one of the clinician's offers to new bookings."""
     offered = await desk.session.state(contract.OFFERS, bytes.fromhex(asked.offer))
     _require_own(desk, offered)
     return Done((await client.withdraw(desk.session, bytes.fromhex(asked.offer))).time_ms)
 
 
 async def cancel(desk: Desk, asked: OfVisit) -> Done:
-    """Call a visit off: nothing is owed for it."""
+    """Cancel one of the clinician's visits at no charge to the patient."""
     await _own_visit(desk, bytes.fromhex(asked.visit))
     return Done((await client.cancel(desk.session, bytes.fromhex(asked.visit))).time_ms)
 
 
 async def end(desk: Desk, asked: Ending) -> Done:
-    """Say that a visit took place, or that nobody came. With the patient's word it is settled, and the fee the
-    clinic's, in the same transaction."""
+    """Record a visit as completed or missed.
+
+    With the patient's confirmation, the same transaction collects the fee.
+    """
     body = codec.decode(bytes.fromhex(asked.end), contract.End, OPERATION_BODY_BYTES_MAX)
     await _own_visit(desk, body.visit)
     agreed = None
@@ -104,7 +108,7 @@ async def end(desk: Desk, asked: Ending) -> Done:
 
 
 async def comes(desk: Desk, asked: OfVisits) -> list[Comes]:
-    """Who comes, and why, in the order in which it was asked."""
+    """Return the booking details of these visits, in request order."""
     found = await client.look(desk.session, [bytes.fromhex(visit) for visit in asked.visits])
     for one in found:
         _require_own(desk, one.offer)
@@ -129,7 +133,7 @@ def _comes(visit: bytes, wrote: client.Letter | None) -> Comes:
 
 
 async def _own_visit(desk: Desk, identifier: bytes) -> client.Found:
-    """A visit in the hours of whoever is logged in."""
+    """Return a visit after checking that it belongs to the logged-in clinician."""
     found = await client.show(desk.session, identifier)
     _require_own(desk, found.offer)
     return found
@@ -137,6 +141,6 @@ async def _own_visit(desk: Desk, identifier: bytes) -> client.Found:
 
 def _require_own(desk: Desk, offered: contract.Offered | None) -> None:
     if offered is None:
-        raise contract.UNKNOWN("the hours")
+        raise contract.UNKNOWN("the offer")
     if (offered.clinic, offered.practitioner) != (desk.session.identity, desk.person):
-        raise contract.NOT_THE_CLINIC("these are somebody else's hours")
+        raise contract.NOT_THE_CLINIC("the offer belongs to another clinician")

@@ -1,4 +1,4 @@
-"""`consilium datasets`: the commands of each subject are a module, which is imported once one of them is run."""
+"""The `consilium datasets` command group. Each module is imported only when one of its commands runs."""
 
 from __future__ import annotations
 

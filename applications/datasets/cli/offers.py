@@ -1,4 +1,4 @@
-"""`consilium datasets`, what is offered, and what the terms say to a request."""
+"""The `consilium datasets` commands that publish offers and check requests against their terms of use."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ async def offers(
 @app.command("show", epilog=example("consilium datasets show 5b0c… --node demo/node-1"))
 @unsigned
 async def show(session: Session, offer: OfferArgument) -> Answer:
-    """Show an offer: what the data are, what they may be used for, and who looks at researchers' visas."""
+    """Show an offer: its data, its terms of use and the institutions that verify researchers' visas."""
     known = await queries.offer(session, offer)
     return output.offer(known, await _price(session, known))
 
@@ -59,9 +59,10 @@ async def show(session: Session, offer: OfferArgument) -> Answer:
 async def ask(
     session: Session, offer: OfferArgument, request: RequestArgument, diseases: Diseases = None
 ) -> Answer:
-    """Ask what the terms say to a request, before anybody orders: yes; no, and by which code; or a person decides.
+    """Check a request against an offer's terms of use without placing an order.
 
-    Approved users, institutions and projects, and an ethics committee's approval, are taken as the request names them.
+    The result is allowed, denied (with the Data Use Ontology code) or manual review. This check trusts the
+    request's claims about approved users, institutions, projects and ethics approval.
     """
     wanted = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
     known = await queries.offer(session, offer)
@@ -76,25 +77,25 @@ async def ask(
 @signed(by=institution)
 async def place(
     session: Session,
-    file: Annotated[Path, argument("FILE", "Mondo, or a table of diseases.")],
+    file: Annotated[Path, argument("FILE", "The Mondo disease ontology, or a table of diseases.")],
     below: Annotated[
         list[str] | None,
         option(
             "--below DISEASE",
-            "Only this one and what is narrower; may be given again.",
-            show_default="all of the file",
+            "Load only this disease and its subtypes. Repeatable.",
+            show_default="every disease in the file",
         ),
     ] = None,
 ) -> Answer:
-    """Tell the ledger which diseases are narrower than others, so that it can decide about them.
+    """Load a disease hierarchy into the ledger so that disease-specific terms can be evaluated.
 
-    Terms for cancer let melanoma pass once this institution has placed it. About a disease that is not placed a person
-    decides.
+    For example, terms for cancer allow melanoma research once this institution has loaded melanoma. A request about
+    a disease that is not loaded needs manual review.
     """
     known = ontology.read(read_given(file, ontology.FILE_BYTES_MAX))
     lines = known.lines([known.code(one) for one in below or ()])
     done = await client.place(session, lines)
-    return Answer({"diseases": len(lines), **committed(done[-1])}, f"{len(lines)} diseases are placed")
+    return Answer({"diseases": len(lines), **committed(done[-1])}, f"Loaded {len(lines)} diseases")
 
 
 @app.command(
@@ -107,13 +108,15 @@ async def place(
 @signed(by=institution)
 async def offer(
     session: Session,
-    file: Annotated[Path, argument("FILE", "What is offered: a JSON file, as the README has one.")],
+    file: Annotated[
+        Path, argument("FILE", "A JSON file that describes the offer. The README has an example.")
+    ],
     until: options.Until,
     again: Annotated[
         bytes | None,
         option(
             "--again OFFER",
-            "Say other terms of this offer, or another price. Orders that stand keep theirs.",
+            "Update this offer's terms or price. Existing orders keep the old ones.",
             parser=identifier("an offer's id"),
         ),
     ] = None,
@@ -121,17 +124,17 @@ async def offer(
         list[str] | None,
         option(
             "--checker WHO",
-            "Whose word on researchers' visas counts; may be given again.",
+            "An institution that may verify researchers' visas. Repeatable.",
             autocompletion=completion.names,
             show_default="this institution",
         ),
     ] = None,
     data: Annotated[
-        Path | None, option("--data FILE", "The very file that is offered, if it is there.")
+        Path | None, option("--data FILE", "The data file on offer, if it already exists.")
     ] = None,
     diseases: Diseases = None,
 ) -> Answer:
-    """Offer data, with terms that every node holds requests against."""
+    """Offer a dataset under terms of use that every node enforces."""
     described = documents.read_offer(read_given(file, documents.FILE_BYTES_MAX), diseases)
     known = await client.offer(
         session,
@@ -142,7 +145,7 @@ async def offer(
         content=None if data is None else read_given(data, delivery.DATA_BYTES_MAX),
     )
     return Answer(
-        {"offer": known.id.hex(), "until_ms": until}, f"offer {known.id.hex()} stands until {when(until)}"
+        {"offer": known.id.hex(), "until_ms": until}, f"offer {known.id.hex()} is valid until {when(until)}"
     )
 
 

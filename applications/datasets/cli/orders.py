@@ -1,4 +1,4 @@
-"""`consilium datasets`, orders: from the first to the last, for who buys and who delivers."""
+"""The `consilium datasets` commands that buyers and providers use to process an order."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ app = group()
 @app.command("orders", epilog=example("consilium datasets orders --node demo/node-0"))
 @signed(by=institution)
 async def orders(session: Session) -> Answer:
-    """List what this institution ordered, and what was ordered from it, with what comes next."""
+    """List the orders that this institution placed or received, with the next step for each."""
     return output.orders(await client.orders(session))
 
 
@@ -52,13 +52,14 @@ async def order(
     word: WordArgument,
     request: RequestArgument,
     deliveries: Annotated[
-        int, option("--deliveries N", "So many, one after the other.", min=1, max=contract.DELIVERIES_MAX)
+        int,
+        option("--deliveries N", "The number of consecutive deliveries.", min=1, max=contract.DELIVERIES_MAX),
     ] = 1,
     diseases: Diseases = None,
 ) -> Answer:
-    """Order data. The price is set aside, and comes back if nothing is delivered in time.
+    """Order a dataset. The price is held in escrow and is refundable if nothing is delivered in time.
 
-    Where the line breaks off, type it again: the same word is the same order.
+    If the connection fails, run the command again: one visa attestation creates at most one order.
     """
     said = read_json(word, researcher_checks.Written)
     wanted = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
@@ -71,11 +72,13 @@ async def order(
 @app.command("renew", epilog=example("consilium datasets renew word.json --node demo/node-1"))
 @signed(by=institution)
 async def renew(session: Session, word: WordArgument) -> Answer:
-    """Hand in a new word for an order, before or after the researcher's permission has ended."""
+    """Submit a new visa attestation for an order, before or after the previous one expires."""
     said = read_json(word, researcher_checks.Written)
     done = await client.renew(session, said.word)
     value = {"order": said.order.hex(), "until_ms": said.until_ms, **committed(done)}
-    return Answer(value, f"order {said.order.hex()}: the researcher is permitted until {when(said.until_ms)}")
+    return Answer(
+        value, f"order {said.order.hex()}: the researcher is authorised until {when(said.until_ms)}"
+    )
 
 
 @app.command("decide", epilog=example("consilium datasets decide 9f3e… --no --node demo/node-0"))
@@ -83,11 +86,11 @@ async def renew(session: Session, word: WordArgument) -> Answer:
 async def decide(
     session: Session,
     order: OrderArgument,
-    allow: Annotated[bool, option("--yes/--no", "What this institution says.")],
+    allow: Annotated[bool, option("--yes/--no", "Approve or reject the order.")],
 ) -> Answer:
-    """Say yes or no to an order about which the terms leave it to a person. With a no the buyer has the money back."""
+    """Approve or reject an order that needs manual review. A rejection refunds the buyer."""
     done = await client.decide(session, order, allow)
-    told = "it is to be delivered" if allow else "its money is back"
+    told = "approved and awaiting delivery" if allow else "rejected and refunded"
     return Answer({"order": order.hex(), "allow": allow, **committed(done)}, f"order {order.hex()}: {told}")
 
 
@@ -101,19 +104,20 @@ async def decide(
 async def deliver(
     session: Session,
     order: OrderArgument,
-    data: Annotated[Path, argument("DATA", "A CSV file with the offered fields, and a column `patient`.")],
+    data: Annotated[Path, argument("DATA", "A CSV file with the offered fields and a `patient` column.")],
     out: options.OutFile,
     leave_out: Annotated[
-        bool, option("--leave-out", "Deliver without those who do not let their data be used.")
+        bool, option("--leave-out", "Exclude patients who do not permit research use of their data.")
     ] = False,
     sensitive: Annotated[
-        bool, option("--sensitive", "The data have something of the sensitive classes: ask for all.")
+        bool,
+        option("--sensitive", "The data includes sensitive categories, so check consent for all categories."),
     ] = False,
 ) -> Answer:
-    """Deliver data: the ledger is asked for each patient whether they may be used now.
+    """Deliver a dataset after checking each patient's current consent on the ledger.
 
-    The file is sealed to the institution that ordered. It has no patient's id, and other names and another order of its
-    rows every time.
+    The file is encrypted for the buyer and contains no patient ids. Every delivery uses new pseudonyms and a new
+    row order.
     """
     rows = delivery.read_table(read_given(data, delivery.DATA_BYTES_MAX), identity_id)
     parcel = await client.deliver(
@@ -121,8 +125,8 @@ async def deliver(
     )
     left_out = {one.hex(): basis for one, basis in parcel.left_out.items()}
     value = {"order": order.hex(), "people": parcel.people, "left_out": left_out, "file": str(out)}
-    told = f", and {len(left_out)} are left out" if left_out else ""
-    return Answer(value, f"{out}: {parcel.people} persons{told}. Give it to the institution that ordered")
+    told = f", {len(left_out)} excluded" if left_out else ""
+    return Answer(value, f"{out}: {parcel.people} patients{told}. Send this file to the buyer")
 
 
 @app.command(
@@ -133,10 +137,10 @@ async def deliver(
 async def accept(
     session: Session,
     order: OrderArgument,
-    file: Annotated[Path, argument("FILE", "What was delivered.")],
+    file: Annotated[Path, argument("FILE", "The encrypted delivery file.")],
     out: options.OutFile,
 ) -> Answer:
-    """Open what was delivered, and accept it if it is the very file, with what was offered."""
+    """Decrypt a delivery, and accept it if it matches the recorded digest and the offered fields."""
     sealed = read_given(file, delivery.SEALED_BYTES_MAX)
     await client.accept(session, order, sealed, keep=partial(write_new, out, mode=SECRET_MODE))
     return Answer({"order": order.hex(), "file": str(out)}, f"{out}: accepted")
@@ -145,10 +149,10 @@ async def accept(
 @app.command("dispute", epilog=example("consilium datasets dispute 9f3e… --node demo/node-1"))
 @signed(by=institution)
 async def dispute(session: Session, order: OrderArgument) -> Answer:
-    """Say that what arrived is wrong, within three days: nobody is paid until the right data came."""
+    """Dispute a delivery within three days. Payment is withheld until the correct data is delivered."""
     done = await client.dispute(session, order)
     return Answer(
-        {"order": order.hex(), **committed(done)}, f"order {order.hex()}: to be delivered once more"
+        {"order": order.hex(), **committed(done)}, f"order {order.hex()}: disputed and awaiting redelivery"
     )
 
 
@@ -161,19 +165,23 @@ async def earn(
         Path | None,
         option(
             "--vouchers FILE",
-            "Where the codes for the patients go, one a line. Whoever has a code has the money.",
+            "The file for the patients' voucher codes, one per line. Anyone who has a code can redeem it.",
             parser=free_path,
         ),
     ] = None,
 ) -> Answer:
-    """Have the money of an order, once the buyer has accepted, or was silent for three days.
+    """Collect payment for an order once the buyer has accepted it or has not responded for three days.
 
-    The patients' share becomes vouchers of the same sum. Hand them out in any order: nobody can tell whose is whose.
+    The patients' share is paid as vouchers of equal value. Distribute them in any order: no voucher is linked to a
+    patient.
     """
     offer = (await queries.order(session, order)).offer
     currency, kept = offer.currency, list[str]()
     if offer.share and vouchers is None:
-        raise Refused("cli.bad_value", "the patients have a share: say with --vouchers where its codes go")
+        raise Refused(
+            "cli.bad_value",
+            "the patients receive a share of the price: use --vouchers to name a file for their codes",
+        )
 
     def keep(codes: Sequence[str]) -> None:
         kept.extend(codes)
@@ -184,7 +192,7 @@ async def earn(
     if currency is None:
         return Answer(
             {"order": order.hex(), "own": None, "vouchers": 0},
-            f"order {order.hex()} is done: it had no price",
+            f"order {order.hex()} is complete: it was free of charge",
         )
     own, each = [await queries.written(session, currency, units) for units in (done.own, done.each)]
     value = {"order": order.hex(), "own": own, "each": each, "vouchers": len(done.vouchers)}
@@ -195,10 +203,10 @@ async def earn(
 @app.command("take-back", epilog=example("consilium datasets take-back 9f3e… --node demo/node-1"))
 @signed(by=institution)
 async def take_back(session: Session, order: OrderArgument) -> Answer:
-    """Have the money of an order back for which nothing came in time."""
+    """Claim a refund for an order that was not delivered in time."""
     currency = (await queries.order(session, order)).offer.currency
     back = await queries.written(session, currency, await client.take_back(session, order))
-    return Answer({"order": order.hex(), "returned": back}, f"{back} came back")
+    return Answer({"order": order.hex(), "returned": back}, f"Refunded {back}")
 
 
 @app.command("rate", epilog=example("consilium datasets rate 5b0c… 4 --node demo/node-1"))
@@ -206,9 +214,11 @@ async def take_back(session: Session, order: OrderArgument) -> Answer:
 async def rate(
     session: Session,
     offer: OfferArgument,
-    stars: Annotated[int, argument("STARS", "5 is best.", min=1, max=contract.STARS_MAX)],
+    stars: Annotated[
+        int, argument("STARS", "The rating, from 1 (worst) to 5 (best).", min=1, max=contract.STARS_MAX)
+    ],
 ) -> Answer:
-    """Say for everybody what data are worth that were delivered to this institution. It does so once."""
+    """Publicly rate a dataset that this institution received. Each buyer can rate an offer once."""
     done = await client.rate(session, offer, stars)
     return Answer(
         {"offer": offer.hex(), "stars": stars, **committed(done)}, f"{stars} stars for offer {offer.hex()}"

@@ -1,4 +1,4 @@
-"""What commands of data on terms say, to people and to programs."""
+"""Text and JSON output of the `consilium datasets` commands."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from consilium.applications.datasets.operations.queries import Known
 from consilium.contracts.api import DAY_MS
 
 NEXT: Final[Mapping[str, str]] = {
-    "asked": "the offer's institution decides",
-    "denied": "its money is back",
-    "open": "to be delivered",
-    "delivered": "to be accepted",
-    "disputed": "to be delivered once more",
-    "accepted": "to be paid, or delivered again",
+    "asked": "awaiting the provider's review",
+    "denied": "refunded",
+    "open": "awaiting delivery",
+    "delivered": "awaiting acceptance",
+    "disputed": "awaiting redelivery",
+    "accepted": "awaiting payment or the next delivery",
     "earned": "paid",
 }
-"""What follows from each state."""
+"""The next step for each order state."""
 
 
 def terms(said: Terms) -> list[str]:
-    """A sentence for each code."""
+    """Return one line of explanation for each Data Use Ontology code in the terms."""
     beside = {
         "DS": ", ".join(said.diseases),
         "GS": ", ".join(said.regions),
@@ -42,7 +42,7 @@ def terms(said: Terms) -> list[str]:
 
 
 def offers(found: Sequence[Known], prices: Sequence[str]) -> Answer:
-    """Each in a line."""
+    """Format a table with one row per offer."""
     value = [_value(one, price) for one, price in zip(found, prices, strict=True)]
     rows = [
         (
@@ -55,15 +55,15 @@ def offers(found: Sequence[Known], prices: Sequence[str]) -> Answer:
         for one, price in zip(found, prices, strict=True)
     ]
     if not found:
-        return Answer(value, "Nobody offers data.")
+        return Answer(value, "No datasets are on offer.")
     return Answer(value, table("Offers", ("offer", "data", "terms", "price", "by"), rows))
 
 
 def offer(one: Known, price: str) -> Answer:
-    """All of it."""
+    """Format the full details of an offer."""
     said = one.offered.offer
     rating = (
-        f"{one.offered.stars / one.offered.ratings:.1f} of 5 by {one.offered.ratings}"
+        f"{one.offered.stars / one.offered.ratings:.1f} of 5 from {one.offered.ratings} rating(s)"
         if one.offered.ratings
         else ""
     )
@@ -82,14 +82,14 @@ def offer(one: Known, price: str) -> Answer:
         ("delivered", f"within {said.deliver_ms // DAY_MS} days"),
         ("offered by", one.offered.owner.hex()),
         ("until", when(said.until_ms)),
-        ("looks at visas", ", ".join(who.hex() for who in said.checkers)),
+        ("visas verified by", ", ".join(who.hex() for who in said.checkers)),
         ("rated", rating),
     ]
     return Answer(_value(one, price), table("", ("", ""), [row for row in rows if row[1]]))
 
 
 def orders(found: Sequence[Standing[Ordered]]) -> Answer:
-    """Each with what comes next."""
+    """Format a table of orders with the next step for each."""
     value = [{"order": one.id.hex(), **plain(one.thing)} for one in found]
     rows = [
         (
@@ -103,12 +103,12 @@ def orders(found: Sequence[Standing[Ordered]]) -> Answer:
         for one in found
     ]
     if not found:
-        return Answer(value, "No order stands.")
+        return Answer(value, "There are no current orders.")
     return Answer(value, table("Orders", ("order", "offer", "by", "for", "state", "ends"), rows))
 
 
 def visas(read: Sequence[Read], now_s: float, views: Sequence[str] | None) -> Answer:
-    """Which count, and what they open."""
+    """Format a table of visas with their validity and, if given, the data views that they unlock."""
     judged = list(zip(read, visa_requirements.verdicts(read, now_s), strict=True))
     value: dict[str, Any] = {
         "visas": [
@@ -126,12 +126,12 @@ def visas(read: Sequence[Read], now_s: float, views: Sequence[str] | None) -> An
     if views is None:
         return Answer(value, shown)
     return Answer(
-        {**value, "views": list(views)}, Group(shown, f"They open {', '.join(views) or 'nothing'}.")
+        {**value, "views": list(views)}, Group(shown, f"These visas unlock {', '.join(views) or 'nothing'}.")
     )
 
 
 def verdict(answer: duo.Answer, said: Terms) -> str:
-    """What the terms say to a request, and where that is no, what they would accept."""
+    """Describe the decision on a request. A denial also lists the purposes that the terms allow."""
     if answer.verdict == "no":
         why = answer.why or duo_codes.PUBLISHED[answer.code][1]
         return (
@@ -139,13 +139,13 @@ def verdict(answer: duo.Answer, said: Terms) -> str:
             + "\n".join(terms(said))
         )
     if answer.verdict == "person":
-        return f"A person decides: {answer.why}"
+        return f"Needs manual review: {answer.why}"
     duties = "; ".join(f"{one} ({duo_codes.PUBLISHED[one][1]})" for one in answer.duties)
-    return "Yes" + (f", and the researcher keeps to {duties}" if duties else "")
+    return "Yes" + (f", and the researcher must comply with {duties}" if duties else "")
 
 
 def _purpose(asked: duo.Asked) -> str:
-    """What a person needs to decide about an order."""
+    """Summarise the intended use for the person who reviews the order."""
     use = ["commercial"] if asked.commercial else []
     return ", ".join((*asked.aims, *asked.diseases, *asked.topics, *use, *filter(None, [asked.region])))
 

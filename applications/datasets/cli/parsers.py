@@ -1,4 +1,4 @@
-"""What commands of data on terms take: offers, orders, and the files about them."""
+"""Shared arguments and options of the `consilium datasets` commands."""
 
 from __future__ import annotations
 
@@ -11,25 +11,29 @@ from consilium.applications.datasets.model.ontology import Ontology
 from consilium.client import read_given
 
 OfferArgument = Annotated[
-    bytes, argument("OFFER", "As `offers` lists it.", parser=identifier("an offer's id"))
+    bytes, argument("OFFER", "An offer id, as listed by `offers`.", parser=identifier("an offer's id"))
 ]
 OrderArgument = Annotated[
-    bytes, argument("ORDER", "As `orders` lists it.", parser=identifier("an order's id"))
+    bytes, argument("ORDER", "An order id, as listed by `orders`.", parser=identifier("an order's id"))
 ]
 RequestArgument = Annotated[
-    Path, argument("REQUEST", "For what the data are wanted: a JSON file, as the README has one.")
+    Path, argument("REQUEST", "A JSON file that describes the intended use. The README has an example.")
 ]
-IssuersOption = Annotated[Path, option("--issuers FILE", "Whose visas count here, with their keys.")]
+IssuersOption = Annotated[
+    Path, option("--issuers FILE", "A file of trusted visa issuers and their public keys.")
+]
 
 
 def _diseases(
     diseases: Annotated[
         Path | None,
-        option("--diseases FILE", "Mondo, where the file names diseases in words and not by their codes."),
+        option(
+            "--diseases FILE", "The Mondo ontology. Needed if the file gives disease names instead of codes."
+        ),
     ] = None,
 ) -> Ontology | None:
     return None if diseases is None else ontology.read(read_given(diseases, ontology.FILE_BYTES_MAX))
 
 
 Diseases = Annotated[Ontology | None, Made(_diseases)]
-WordArgument = Annotated[Path, argument("WORD", "What the institution wrote that looked at the visas.")]
+WordArgument = Annotated[Path, argument("WORD", "The visa attestation written by `datasets check`.")]

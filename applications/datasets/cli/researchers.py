@@ -1,4 +1,4 @@
-"""`consilium datasets`, researchers: which of their visas count, and a word for who orders."""
+"""The `consilium datasets` commands that verify a researcher's GA4GH visas and attest to the result."""
 
 from __future__ import annotations
 
@@ -46,10 +46,11 @@ async def visas_(
     passport: Annotated[Path, argument("PASSPORT", "A researcher's GA4GH passport.")],
     issuers: IssuersOption,
     policies: Annotated[
-        Path | None, option("--policies FILE", "Policies, to see which views the visas open.")
+        Path | None,
+        option("--policies FILE", "A file of access policies, to show which views the visas unlock."),
     ] = None,
 ) -> Answer:
-    """Show which of a researcher's visas count now, and why the others do not."""
+    """Show which of a researcher's visas are currently valid, and why the others are not."""
     trusted = visas.read_issuers(read_given(issuers, documents.FILE_BYTES_MAX))
     read = visas.read_passport(read_given(passport, documents.FILE_BYTES_MAX), trusted)
     now_s = session.clock_ms / 1000
@@ -76,7 +77,7 @@ async def check(
     passport: Annotated[Path, argument("PASSPORT", "The researcher's GA4GH passport.")],
     request: RequestArgument,
     buyer: Annotated[
-        bytes, option("--for WHO", "Which institution orders for the researcher.", parser=identity_id)
+        bytes, option("--for WHO", "The institution that will order for the researcher.", parser=identity_id)
     ],
     issuers: IssuersOption,
     out: options.OutFile,
@@ -84,23 +85,23 @@ async def check(
         Path | None,
         option(
             "--terms FILE",
-            "The offer's own file, where it names who is approved, or which visas it asks for.",
+            "The original offer file. Needed if it lists approved parties or required visas.",
         ),
     ] = None,
     order: Annotated[
         bytes | None,
         option(
             "--renew ORDER",
-            "For an order that stands, whose permission ends.",
+            "Renew the attestation for this existing order.",
             parser=identifier("an order's id"),
         ),
     ] = None,
     diseases: Diseases = None,
 ) -> Answer:
-    """Look at a researcher's visas, and write the word with which their institution orders. It names no person.
+    """Verify a researcher's visas and write the anonymous attestation that the buyer needs to order.
 
-    Compare the names in the request with the visas: what the file says of user, institution, project and ethics
-    approval, this institution vouches for.
+    Compare the names in the request with the visas first: this institution vouches for the user, institution,
+    project and ethics approval that the request states.
     """
     trusted = visas.read_issuers(read_given(issuers, documents.FILE_BYTES_MAX))
     read = visas.read_passport(read_given(passport, documents.FILE_BYTES_MAX), trusted)
@@ -121,17 +122,21 @@ async def check(
     write_new(out, encode_json(researcher_checks.written(offer, word)) + b"\n")
     value = {"word": str(out), "met": found.met, "until_ms": word.until_ms}
     told = f"met: {', '.join(found.met)}; " if found.met else ""
-    return Answer(value, f"{out}: {told}until {when(word.until_ms)}. Give it to the institution that orders")
+    return Answer(value, f"{out}: {told}until {when(word.until_ms)}. Send this file to the buyer")
 
 
 async def _require_use(
     session: Session, offer: bytes, wanted: documents.Request, met: list[duo.Condition], *, is_named: bool
 ) -> None:
-    """A word that cannot order is not written. Raises Refused `datasets.forbidden`."""
+    """Raise `datasets.forbidden` if the terms deny the request, so that no unusable attestation is written."""
     answer = await client.judge(session, await queries.offer(session, offer), wanted.asked, met)
     if answer.verdict == "no":
         missing = answer.code in documents.NAMED and not is_named
         raise FORBIDDEN(
             str(answer).removeprefix("no: ")
-            + (". Who is approved stands in the offer's own file: give it with --terms" if missing else "")
+            + (
+                ". The approved parties are listed in the original offer file: pass it with --terms"
+                if missing
+                else ""
+            )
         )

@@ -1,15 +1,16 @@
-"""Data on terms: who may use what for which purpose, decided by every node.
+"""Data sharing: terms of use for datasets, enforced by every node.
 
-An institution *offers* data with terms: codes of GA4GH's Data Use Ontology, a price, an end. Another *orders* them for
-a purpose, with the *word* of an institution that looked at the researcher's visas. The table in `duo` answers: yes; no,
-by which code; or a person decides, and then the order waits for the offer's institution.
+An institution *offers* a dataset with GA4GH Data Use Ontology codes, a price and an expiry time. Another
+institution *orders* it for a stated purpose, with an attestation (`Word`) from an institution that verified the
+researcher's visas. The table in `duo` allows the request, denies it with a code, or leaves it to the provider's
+manual review.
 
-The money waits from the order on (`kernel.payments`). The institution gets it once the buyer has accepted what was
-delivered, or said nothing for QUIET_MS; and at the order's end the buyer has it back. The patients' part is money of a
-programme, which the institution gives them as vouchers.
+The price is held in escrow from the time of the order (`kernel.payments`). The provider can collect it once the
+buyer has accepted the delivery or has not responded for QUIET_MS. Otherwise the buyer can claim a refund when the
+order expires. The patients' share goes to a programme, from which the provider issues vouchers.
 
-Nothing here is of a person. Whom a delivery has, the institution asks the ledger for each time (`access.request`, for
-`HRESCH`), and this contract knows how many they are.
+This contract stores no personal data, only the number of patients in a delivery. The provider checks each patient's
+consent for every delivery (`access.request` with purpose `HRESCH`).
 """
 
 from __future__ import annotations
@@ -54,22 +55,23 @@ from consilium.ledger.api import (
 )
 
 OFFERS_MAX: Final = 128
-"""Of one institution, at a time."""
+"""The maximum number of current offers per institution."""
 ORDERS_MAX: Final = 256
-"""Of one buyer, and for one offer, at a time."""
+"""The maximum number of current orders per buyer and per offer."""
 CHECKERS_MAX: Final = 16
 PLACED_MAX: Final = 256
-"""Diseases in one operation."""
+"""The maximum number of diseases in one operation."""
 WIDER_MAX: Final = 16
 ANCESTORS_MAX: Final = 256
-"""So many wider diseases are looked at for one that is asked for."""
+"""The maximum number of ancestors searched for a requested disease."""
 DELIVERIES_MAX: Final = 60
 DELIVER_MS_MAX: Final = 366 * DAY_MS
 OFFER_MS_MAX: Final = 10 * 366 * DAY_MS
 LATE_MS: Final = 10 * 60 * 1000
-"""So much earlier than promised an order may end: its buyer reads the time before it is in a block."""
+"""How much earlier than offered an order may expire, because the buyer reads the time before the order is committed.
+"""
 QUIET_MS: Final = 3 * DAY_MS
-"""A buyer who says nothing for so long after a delivery has accepted it."""
+"""A delivery counts as accepted if the buyer does not respond for this long."""
 STARS_MAX: Final = 5
 DISEASE_WEIGHT: Final = 10
 
@@ -78,21 +80,26 @@ _PEOPLE: Final = Tag("consilium/datasets/people/1")
 _DISEASE: Final = Tag("consilium/datasets/disease/1")
 
 EARNED: Final = FactKind("datasets.earned")
-"""For which an institution's money of an order waits: made by itself, once it may have it."""
+"""The fact that releases the provider's part of the escrow. The provider creates it once payment is due."""
 SHARED: Final = FactKind("datasets.shared")
-"""For which the patients' part waits. Not the same kind, for who looks at the visas chooses the order's id: it could be
-what `people_of` gives for an order between friends, whose facts would pay this one."""
+"""The fact that releases the patients' part of the escrow.
 
-PRICE: Final = fields.Why("a sum between institutions: the money that waits is held against it")
-PEOPLE: Final = fields.Why("how many persons a delivery has: too few would be recognised, and are refused")
-CONTENT: Final = fields.Why(
-    "a tagged hash of a file whose rows have random names: nobody can guess it, and an exact copy is known again"
+It is a separate kind because the visa checker chooses the order id. With one kind, that id could equal `people_of`
+of an order between colluding parties, whose facts would then release this order's money.
+"""
+
+PRICE: Final = fields.Why("a price between institutions, which the escrowed amount must match")
+PEOPLE: Final = fields.Why(
+    "the number of patients in a delivery, which is rejected if so small that they could be identified"
 )
-RATING: Final = fields.Why("what institutions think of a data set, which they say for everybody")
+CONTENT: Final = fields.Why(
+    "a tagged hash of a file with random pseudonyms, which cannot be guessed and identifies an exact copy"
+)
+RATING: Final = fields.Why("an institution's public rating of a dataset")
 
 Price = Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX), PRICE]
-Currency = Annotated[codec.Bytes16, fields.Why("whose money it is: its issuer answers for it")]
-Fund = Annotated[codec.Bytes16, fields.Why("the programme whose money becomes the patients' vouchers")]
+Currency = Annotated[codec.Bytes16, fields.Why("the currency, for which its issuer is liable")]
+Fund = Annotated[codec.Bytes16, fields.Why("the programme that funds the patients' vouchers")]
 People = Annotated[int, msgspec.Meta(ge=1, le=codec.UINT_MAX), PEOPLE]
 Content = Annotated[codec.Bytes32, CONTENT]
 Stars = Annotated[int, msgspec.Meta(ge=1, le=STARS_MAX), RATING]
@@ -105,24 +112,29 @@ State = Literal["asked", "denied", "open", "delivered", "disputed", "accepted", 
 
 
 class Placed(codec.Wire, frozen=True):
-    """A line of an ontology: directly below which diseases one is. The widest is below none."""
+    """One entry of a disease hierarchy: a disease and its direct parents. A root has no parents."""
 
     disease: Annotated[Disease, duo.TERMS]
     wider: Annotated[list[Disease], msgspec.Meta(max_length=WIDER_MAX), duo.TERMS]
 
 
 class Place(codec.Wire, frozen=True):
-    """`datasets.place`: by an institution, the lines of an ontology that its terms need. Said again, they change."""
+    """`datasets.place`: an institution loads the disease hierarchy that its terms need.
+
+    Existing entries are replaced.
+    """
 
     lines: Annotated[list[Placed], msgspec.Meta(min_length=1, max_length=PLACED_MAX), fields.PARTS]
 
 
 class Offer(codec.Wire, frozen=True):
-    """`datasets.offer`: by an institution, data with terms; said again, with others, which orders that stand do not
-    follow. `document` is what it published about them. Of the `price`, `share` goes to the patients' programme `fund`.
-    A delivery has at least `people_min` persons, who consented, or `by_objection` did not object, and comes within
-    `deliver_ms`. `checkers` are the institutions whose word on researchers counts. `content` is the file that is
-    offered, if it is there already."""
+    """`datasets.offer`: an institution creates or updates an offer. Existing orders keep their terms.
+
+    `document` is the published description. `share` is the part of `price` that goes to the patients' programme
+    `fund`. A delivery is due within `deliver_ms` and covers at least `people_min` patients, who consented or, with
+    `by_objection`, did not opt out. `checkers` are the institutions that may attest to researchers' visas.
+    `content` is the digest of the data file, if it already exists.
+    """
 
     offer: fields.Id
     terms: Annotated[Terms, fields.PARTS]
@@ -140,8 +152,10 @@ class Offer(codec.Wire, frozen=True):
 
 
 class Word(codec.Wire, frozen=True):
-    """What an institution says of a researcher whose visas it looked at: which of the terms' conditions about who asks
-    are met, and until when. It is for one buyer and one order of one offer, and is not about anybody by name."""
+    """An institution's signed attestation of which requester conditions a researcher's visas meet, and until when.
+
+    It is valid for one buyer and one order of one offer, and it does not name the researcher.
+    """
 
     order: fields.Id
     checker: fields.Who
@@ -152,8 +166,10 @@ class Word(codec.Wire, frozen=True):
 
 
 class Order(codec.Wire, frozen=True):
-    """`datasets.order`: by an institution, as the word names it, the data of an offer for what is `asked`. `price` is
-    what it read; so much waits until `until_ms`, when the order ends."""
+    """`datasets.order`: the institution that the attestation is for orders a dataset for the use in `asked`.
+
+    `price` is the price that the buyer saw. It is held in escrow until the order expires at `until_ms`.
+    """
 
     offer: fields.Id
     asked: Annotated[Asked, fields.PARTS]
@@ -164,21 +180,23 @@ class Order(codec.Wire, frozen=True):
 
 
 class Decide(codec.Wire, frozen=True):
-    """`datasets.decide`: by the offer's institution, where a person decides about an order."""
+    """`datasets.decide`: the provider approves or rejects an order that needs manual review."""
 
     order: fields.Id
     allow: Annotated[bool, fields.ALLOW]
 
 
 class Renew(codec.Wire, frozen=True):
-    """`datasets.renew`: by the buyer, a new word in the place of one that ends."""
+    """`datasets.renew`: the buyer replaces an order's expiring visa attestation."""
 
     word: Annotated[Word, fields.PARTS]
 
 
 class Deliver(codec.Wire, frozen=True):
-    """`datasets.deliver`: by the offer's institution, so many persons' data, as a file that the buyer gets elsewhere.
-    After a dispute, once more."""
+    """`datasets.deliver`: the provider records a delivery, or a redelivery after a dispute.
+
+    The file is sent off-chain.
+    """
 
     order: fields.Id
     people: People
@@ -186,27 +204,29 @@ class Deliver(codec.Wire, frozen=True):
 
 
 class Accept(codec.Wire, frozen=True):
-    """`datasets.accept`: by the buyer, who has opened the very file."""
+    """`datasets.accept`: the buyer confirms that the decrypted file matches the recorded digest."""
 
     order: fields.Id
     content: Content
 
 
 class Dispute(codec.Wire, frozen=True):
-    """`datasets.dispute`: by the buyer: what arrived is not what was delivered, or not what was offered."""
+    """`datasets.dispute`: the buyer reports that the file does not match the recorded delivery or the offer."""
 
     order: fields.Id
 
 
 class Earn(codec.Wire, frozen=True):
-    """`datasets.earn`: by the offer's institution, once all was accepted, or QUIET_MS after the last delivery. Makes
-    the facts for which the money waits."""
+    """`datasets.earn`: the provider creates the facts that release the escrow.
+
+    This is allowed once every delivery is accepted, or QUIET_MS after the last delivery.
+    """
 
     order: fields.Id
 
 
 class Rate(codec.Wire, frozen=True):
-    """`datasets.rate`: by an institution that data of the offer were delivered to, once."""
+    """`datasets.rate`: an institution that received the dataset rates it once."""
 
     offer: fields.Id
     stars: Stars
@@ -216,13 +236,13 @@ class Rate(codec.Wire, frozen=True):
 
 
 class Wider(codec.Wire, frozen=True):
-    """What an institution said of a disease, which are the key."""
+    """The direct parents of a disease, keyed by the institution that loaded them and by the disease."""
 
     wider: Annotated[list[Disease], msgspec.Meta(max_length=WIDER_MAX), duo.TERMS]
 
 
 class Offered(codec.Wire, frozen=True):
-    """An offer as it stands, and what its buyers think of it."""
+    """The current version of an offer, with its buyers' ratings."""
 
     owner: fields.Who
     offer: Annotated[Offer, fields.PARTS]
@@ -231,8 +251,11 @@ class Offered(codec.Wire, frozen=True):
 
 
 class Ordered(codec.Wire, frozen=True):
-    """An order, with the offer as it was then. `left` are the deliveries that are still to come, `people` and `content`
-    are of the last one, and `quiet_ms` is when that counts as accepted."""
+    """An order, with a copy of the offer at the time of ordering.
+
+    `left` counts the outstanding deliveries. `people` and `content` describe the latest delivery, which counts as
+    accepted at `quiet_ms`.
+    """
 
     state: Annotated[State, fields.OUTCOME]
     owner: fields.Who
@@ -248,13 +271,13 @@ class Ordered(codec.Wire, frozen=True):
 
 
 class Made(codec.Wire, frozen=True):
-    """Who made a file of data that was delivered, by which it is the key."""
+    """The institution that produced a delivered file, keyed by the file's digest."""
 
     owner: fields.Who
 
 
 class Had(codec.Wire, frozen=True):
-    """That data of an offer were delivered to an institution, and what it thinks of them: 0 stars until it says so."""
+    """A record that an institution received an offer's dataset, with its rating (0 if not yet rated)."""
 
     stars: Annotated[int, msgspec.Meta(ge=0, le=STARS_MAX), RATING]
 
@@ -266,102 +289,109 @@ class OfferChanged(codec.Wire, frozen=True):
 
 
 class OrderChanged(codec.Wire, frozen=True):
-    """The data of `datasets.ordered`: what an order has become."""
+    """The data of `datasets.ordered`: an order's new state."""
 
     order: fields.Id
     state: Annotated[State, fields.OUTCOME]
 
 
-# --- refusals ---------------------------------------------------------------------------------------------------------
+# --- errors -----------------------------------------------------------------------------------------------------------
 
 BAD_ORDER: Final = Refusal(
     "datasets.bad_order",
-    "The request says nothing of its disease, or the order ends before or after the time that the offer gives.",
-    "A request about a disease names it. `consilium datasets order` sets the end.",
+    "The request does not name its disease, or the order's expiry time does not match the offer's delivery "
+    "period.",
+    "Name the disease in a disease-specific request. `consilium datasets order` sets the expiry time for "
+    "you.",
 )
 BAD_TERMS: Final = Refusal(
     "datasets.bad_terms",
-    "The terms contradict themselves, or the offer ends in the past or too far ahead.",
-    "The message names what is wrong. An offer stands for ten years at most.",
+    "The terms are inconsistent, or the offer's expiry time is in the past or too far ahead.",
+    "Correct the problem that the message names. An offer is valid for at most ten years.",
 )
 BAD_WORD: Final = Refusal(
     "datasets.bad_word",
-    "Nobody whom the offer names has looked at this researcher's visas, for this buyer and this offer.",
-    "Ask one of the institutions that the offer names: `consilium datasets show` lists them.",
+    "The visa attestation was not issued for this buyer and offer by one of the offer's approved checkers.",
+    "Request an attestation from one of the institutions that `consilium datasets show` lists.",
 )
 BOUGHT: Final = Refusal(
     "datasets.bought",
-    "These data were made by another institution, and bought.",
-    "Offer your own. For others' data ask whoever made them.",
+    "This data file was produced and sold by another institution, so it cannot be resold.",
+    "Offer only your own data. Refer buyers to the institution that produced this file.",
 )
 FORBIDDEN: Final = Refusal(
     "datasets.forbidden",
     "The terms do not allow this use.",
-    "The message names the code that forbids it. `consilium datasets show` says what would be accepted.",
+    "The message names the Data Use Ontology code that forbids it. `consilium datasets show` lists the "
+    "terms.",
 )
 NOT_HAD: Final = Refusal(
     "datasets.not_had",
-    "No data of this offer were delivered to this institution.",
-    "Whoever had them can say what they are worth.",
+    "This institution has not received this offer's dataset.",
+    "Only an institution that received the dataset can rate it.",
 )
 NOT_PAID: Final = Refusal(
     "datasets.not_paid",
-    "The order names another price than the offer, or its money does not wait.",
-    "Look at the offer again: its price may have changed.",
+    "The order's price differs from the offer's, or the money is not in escrow.",
+    "Check the offer again, because its price may have changed.",
 )
 NOT_POSSIBLE: Final = Refusal(
     "datasets.not_possible",
-    "This cannot happen to the order as it is now, or not by this institution.",
-    "The message says what is possible. `consilium datasets orders` shows it.",
+    "The order's current state does not allow this operation, or this institution may not perform it.",
+    "The message says what is allowed. `consilium datasets orders` shows the order's state.",
 )
 NOT_YOURS: Final = Refusal(
-    "datasets.not_yours", "The offer is another institution's.", "Make one of your own."
+    "datasets.not_yours", "The offer belongs to another institution.", "Create your own offer."
 )
 OTHER_CONTENT: Final = Refusal(
     "datasets.other_content",
-    "This is not the file that was delivered.",
-    "Ask for the right one, or say that it is wrong: `consilium datasets dispute`.",
+    "This file does not match the delivery that is recorded on the ledger.",
+    "Ask the provider for the correct file, or run `consilium datasets dispute`.",
 )
-RATED: Final = Refusal("datasets.rated", "This institution has rated the data already.", "Once is enough.")
+RATED: Final = Refusal(
+    "datasets.rated",
+    "This institution has already rated the dataset.",
+    "No action is needed. A rating cannot be changed.",
+)
 TAKEN: Final = Refusal(
     "datasets.taken",
-    "There is an order under this word already.",
-    "Look at it: it may be this very one. For another order ask for another word.",
+    "This visa attestation has already been used for an order.",
+    "Check whether the existing order is the one you intended. A new order needs a new attestation.",
 )
 TOO_FEW: Final = Refusal(
     "datasets.too_few",
-    "The delivery has fewer persons than the offer promises, so one of them could be recognised.",
-    "Nothing can be delivered until there are more. At the order's end the buyer has the money back.",
+    "The delivery covers fewer patients than the offer's minimum, so a patient could be identified.",
+    "Deliver when more patients are eligible. Otherwise the buyer can claim a refund when the order expires.",
 )
 TOO_MANY: Final = Refusal(
     "datasets.too_many",
-    "There is no room for another: an institution has 128 offers at a time, a buyer and an offer 256 orders.",
-    "Wait until one has ended.",
+    "The limit is reached: 128 current offers per institution, or 256 current orders per buyer or offer.",
+    "Wait until an offer or order expires.",
 )
 UNKNOWN: Final = Refusal(
     "datasets.unknown",
-    "There is no such offer or order, or it has ended.",
-    "`consilium datasets offers` and `consilium datasets orders` list what there is.",
+    "The offer or order does not exist or has expired.",
+    "List the current ones with `consilium datasets offers` or `consilium datasets orders`.",
 )
 WORD_OVER: Final = Refusal(
     "datasets.word_over",
-    "The researcher's permission has ended.",
-    "The buyer hands in a new one: `consilium datasets renew`.",
+    "The researcher's visa attestation has expired.",
+    "The buyer must submit a new one with `consilium datasets renew`.",
 )
 
 DISEASES: Final = application_slot("datasets", "diseases", (ID_BYTES, ID_BYTES), Wider, 640)
-"""By institution and disease (`disease_key`)."""
+"""Keyed by institution and disease (`disease_key`)."""
 OFFERS: Final = application_slot("datasets", "offers", (ID_BYTES,), Offered, 2 * 1024)
 ORDERS: Final = application_slot("datasets", "orders", (ID_BYTES,), Ordered, 4 * 1024)
 CONTENTS: Final = application_slot("datasets", "contents", (DIGEST_BYTES,), Made, 24)
 HAD: Final = application_slot("datasets", "had", (ID_BYTES, ID_BYTES), Had, 8)
-"""By offer and buyer."""
+"""Keyed by offer and buyer."""
 OWN: Final = ExpiringList("datasets", "own", (ID_BYTES,), OFFERS_MAX, TOO_MANY)
 """The offers of an institution."""
 STANDING: Final = ExpiringList("datasets", "standing", (ID_BYTES,), ORDERS_MAX, TOO_MANY)
 """The orders for an offer."""
 PLACED: Final = ExpiringList("datasets", "placed", (ID_BYTES,), ORDERS_MAX, TOO_MANY)
-"""The orders of a buyer. Not in the list above: an offer's id is its maker's to choose, and could be a buyer's."""
+"""The orders of a buyer. This is a separate list because a provider could choose a buyer's id as an offer id."""
 OFFERED: Final = EventKind("datasets.offered", OfferChanged)
 ORDERED: Final = EventKind("datasets.ordered", OrderChanged)
 
@@ -383,28 +413,30 @@ FLOW: Final = Workflow(
 )
 
 
-# --- questions others ask ---------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def disease_key(disease: str) -> bytes:
-    """A disease as a part of a state key."""
+    """Hash a disease code for use in a state key."""
     return bytes(_DISEASE.digest(disease.encode())[:ID_BYTES])
 
 
 def people_of(order: bytes) -> bytes:
-    """What the fact is about for which the patients' part of an order waits. The institution's own waits for one about
-    the order itself: so the two stand apart wherever money is looked for by what it waits for."""
+    """Return the subject of the fact that releases the patients' share of an order.
+
+    The provider's part uses the order id as its subject, so a search by subject keeps the two escrows apart.
+    """
     return bytes(_PEOPLE.digest(order)[:ID_BYTES])
 
 
 def word_digest(chain_id: bytes, offer: bytes, buyer: bytes, word: Word) -> Digest:
-    """What a checker signs (32 bytes)."""
+    """Return the 32-byte digest that a checker signs in a visa attestation."""
     said = (chain_id, offer, buyer, word.order, word.checker, list(word.met), word.until_ms)
     return _ORDER.digest(codec.encode(said))
 
 
 def offer_of(state: StateReader, offer: bytes, time_ms: int) -> Offered:
-    """One that stands. Raises Refused `datasets.unknown`."""
+    """Return a current offer, or raise `datasets.unknown` if it is missing or has expired."""
     known = OFFERS.get(state, offer)
     if known is None or time_ms >= known.offer.until_ms:
         raise UNKNOWN(f"{offer.hex()}" + ("" if known is None else f" ended at {known.offer.until_ms} ms"))
@@ -418,14 +450,16 @@ def answer_of(
     met: list[duo.Condition],
     charge: Callable[[int], object] = bool,
 ) -> Answer:
-    """What the terms of an offer say to a request. Diseases are where the offer's institution placed them; `charge` is
-    told what looking for each costs."""
+    """Evaluate a request against an offer's terms, using the provider's disease hierarchy.
+
+    `charge` is called with the cost of each disease lookup.
+    """
     within = partial(_is_within, state, charge, offered.owner)
     return duo.decide(offered.offer.terms, asked, met, within)
 
 
 class Part(NamedTuple):
-    """To whom a part of an order's money goes, how much, and for which fact about what it waits."""
+    """One part of an order's escrow: its payee, its amount and the fact that releases it."""
 
     to: bytes
     amount: int
@@ -434,7 +468,7 @@ class Part(NamedTuple):
 
 
 def parts_of(order: bytes, owner: bytes, offer: Offer) -> list[Part]:
-    """Of what the money of an order consists."""
+    """Split an order's price into the provider's part and the patients' part, omitting zero amounts."""
     parts = [Part(owner, offer.price - offer.share, EARNED, order)]
     if offer.fund is not None:
         parts.append(Part(offer.fund, offer.share, SHARED, people_of(order)))
@@ -459,7 +493,7 @@ def _offer(body: Offer, context: OperationContext) -> None:
     if (fault := _fault_of(body)) is not None:
         raise BAD_TERMS(fault)
     if not context.time_ms < body.until_ms <= context.time_ms + OFFER_MS_MAX:
-        raise BAD_TERMS(f"it would end at {body.until_ms} ms")
+        raise BAD_TERMS(f"the offer would expire at {body.until_ms} ms")
     publisher = documents.served(context.state, body.document).publisher
     if publisher != context.sender:
         raise NOT_YOURS(f"{publisher.hex()} published the document")
@@ -479,10 +513,10 @@ def _order(body: Order, context: OperationContext) -> None:
     if ORDERS.get(context.state, order) is not None:
         raise TAKEN(order.hex())
     if "disease" in body.asked.aims and not body.asked.diseases:
-        raise BAD_ORDER("which disease?")
+        raise BAD_ORDER("the request does not name a disease")
     last_ms = context.time_ms + offer.deliver_ms
     if not last_ms - LATE_MS <= body.until_ms <= last_ms or body.until_ms <= context.time_ms:
-        raise BAD_ORDER(f"it would end at {body.until_ms} ms")
+        raise BAD_ORDER(f"the order would expire at {body.until_ms} ms")
     _require_word(body.word, body.offer, offer.checkers, context)
     if body.price != offer.price:
         raise NOT_PAID(f"the price is {offer.price} minor units")
@@ -519,10 +553,10 @@ def _decide(body: Decide, context: OperationContext) -> None:
 def _renew(body: Renew, context: OperationContext) -> None:
     known = _known(body.word.order, context)
     if context.sender != known.buyer or context.time_ms >= known.until_ms:
-        raise NOT_POSSIBLE("its buyer renews it, before its end")
+        raise NOT_POSSIBLE("only the buyer can renew an order, and only before it expires")
     _require_word(body.word, known.offer.offer, known.offer.checkers, context)
     if any(one not in body.word.met for one in known.word.met):
-        raise BAD_WORD("it says less than the one before")
+        raise BAD_WORD("the new attestation covers fewer conditions than the previous one")
     _keep(context, body.word.order, msgspec.structs.replace(known, word=body.word))
 
 
@@ -530,7 +564,7 @@ def _deliver(body: Deliver, context: OperationContext) -> None:
     known = _known(body.order, context)
     moved = FLOW.move(known, "delivered", context)
     if known.state in ("accepted", "delivered") and not known.left:
-        raise NOT_POSSIBLE("all was delivered")
+        raise NOT_POSSIBLE("all deliveries have been made")
     if context.time_ms >= known.word.until_ms:
         raise WORD_OVER(f"at {known.word.until_ms} ms")
     if body.people < known.offer.people_min:
@@ -553,7 +587,9 @@ def _accept(body: Accept, context: OperationContext) -> None:
     known = _known(body.order, context)
     moved = FLOW.move(known, "accepted", context)
     if body.content != known.content:
-        raise OTHER_CONTENT(f"{body.content.hex()}, delivered was {(known.content or b'').hex()}")
+        raise OTHER_CONTENT(
+            f"the file's digest is {body.content.hex()}, but the ledger has {(known.content or b'').hex()}"
+        )
     _keep(context, body.order, moved)
 
 
@@ -565,7 +601,7 @@ def _earn(body: Earn, context: OperationContext) -> None:
     known = _known(body.order, context)
     moved = FLOW.move(known, "earned", context)
     if known.left:
-        raise NOT_POSSIBLE(f"{known.left} deliveries are to come")
+        raise NOT_POSSIBLE(f"{known.left} deliveries are outstanding")
     for part in parts_of(body.order, known.owner, known.offer):
         part.fact.make(context, part.subject, known.until_ms, NOT_POSSIBLE)
     _keep(context, body.order, moved)
@@ -583,21 +619,21 @@ def _rate(body: Rate, context: OperationContext) -> None:
     OFFERS.put(context.state, rated, body.offer)
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _fault_of(body: Offer) -> str | None:
     if body.share > body.price or bool(body.share) != (body.fund is not None):
-        return "the patients' share is a part of the price, and goes to a programme"
+        return "the patients' share must not exceed the price, and must be given together with a programme"
     if bool(body.price) != (body.currency is not None):
-        return "a price has a currency"
+        return "a price and a currency must be given together"
     return duo.fault_of(body.terms)
 
 
 def _is_within(
     state: StateReader, charge: Callable[[int], object], owner: bytes, disease: str, wanted: list[str]
 ) -> bool | None:
-    """Whether it is one of these or narrower, as the owner placed it; None where the owner did not."""
+    """Return whether the disease is one of `wanted` or a subtype, or None if the provider has not loaded it."""
     if not wanted:
         return False
     found, waiting = {disease}, deque([disease])
@@ -617,14 +653,14 @@ def _is_within(
 
 
 def _require_word(word: Word, offer: bytes, checkers: list[bytes], context: OperationContext) -> None:
-    """That an institution which the offer names said so of this buyer, and still does."""
+    """Check that an approved checker signed the attestation for this buyer and that it has not expired."""
     if word.checker not in checkers:
-        raise BAD_WORD(f"it is {word.checker.hex()}'s")
+        raise BAD_WORD(f"it was issued by {word.checker.hex()}")
     problem = identity.key_standing(context.state, word.checker, word.key, context.time_ms)
     if problem is not None:
         raise Refused(problem, word.checker.hex())
     if not verify(word.key, word_digest(context.chain_id, offer, context.sender, word), word.signature):
-        raise BAD_WORD("the signature is of something else")
+        raise BAD_WORD("the signature does not match the attestation")
     if context.time_ms >= word.until_ms:
         raise WORD_OVER(f"at {word.until_ms} ms")
 
@@ -632,7 +668,7 @@ def _require_word(word: Word, offer: bytes, checkers: list[bytes], context: Oper
 def _require_own(content: bytes, context: OperationContext) -> None:
     made = CONTENTS.get(context.state, content)
     if made is not None and made.owner != context.sender:
-        raise BOUGHT(f"{made.owner.hex()} made them")
+        raise BOUGHT(f"{made.owner.hex()} produced this file")
 
 
 def _known(order: bytes, context: OperationContext) -> Ordered:

@@ -1,14 +1,14 @@
-"""The one table that decides whether a request fits the terms of data: yes; no, by which code; or a person decides.
+"""The decision table that allows a data request, denies it with a code, or refers it to manual review.
 
-The codes are those of GA4GH's Data Use Ontology (release 2021-02-23). Terms begin with a permission, which says for
-what the data may be used, and go on with modifiers, which add conditions. Each code has one rule here. The first that
-does not hold forbids the use, in the order in which the terms name them.
+The codes come from the GA4GH Data Use Ontology (release 2021-02-23). Terms start with a permission, which states
+the allowed purposes, followed by modifiers, which add conditions. Each code has one rule here. The rules are
+checked in the order of the terms, and the first that fails denies the request.
 
-Where a request is about something on which no code speaks, such as crime, no table should decide: a person does. So it
-is where nobody said of which wider disease the disease is one.
+A request needs manual review if it concerns a topic that no code covers, such as crime, or a disease that is not in
+the provider's hierarchy.
 
-Approved researchers, projects and institutions, and an ethics committee's approval, are not here by name. Somebody of
-the network looked at them, and said which of these conditions are met.
+Approved researchers, projects, institutions and ethics approvals are not named on the ledger. A member institution
+verifies them and attests which conditions are met.
 """
 
 from __future__ import annotations
@@ -28,14 +28,15 @@ TYPE_CHARS_MAX: Final = 64
 
 Permission = Literal["NRES", "GRU", "HMB", "DS", "POA"]
 Condition = Literal["IRB", "IS", "PS", "US"]
-"""Modifiers about who asks."""
+"""Modifiers that restrict who may request the data."""
 Duty = Literal["COL", "MOR", "PUB", "RTN"]
-"""Modifiers that say what the researcher must do, and agrees to."""
+"""Modifiers that impose an obligation on the researcher."""
 Limit = Literal["CC", "GS", "GSO", "NCU", "NMDS", "NPOA", "NPU", "NPUNCU", "RS", "TS"]
 Code = Permission | Condition | Duty | Limit
 Aim = Literal["ancestry", "care", "disease", "health", "methods", "other"]
-"""What the use is for: where a population came from; the care of a patient; a disease; health, and no one disease; new
-methods; any other research."""
+"""The purpose of a use: population ancestry, patient care, a specific disease, general health research, methods
+development or other research.
+"""
 Topic = Literal[
     "children",
     "controls",
@@ -48,29 +49,30 @@ Topic = Literal[
     "stigma",
     "vulnerable people",
 ]
-"""What a person decides about: no code speaks of it."""
+"""Topics that no code covers, and which therefore need manual review."""
 
 PERMISSIONS: Final[tuple[str, ...]] = get_args(Permission)
 DUTIES: Final[tuple[str, ...]] = get_args(Duty)
 CONDITIONS: Final[tuple[str, ...]] = get_args(Condition)
 CODES: Final = (*PERMISSIONS, *CONDITIONS, *DUTIES, *get_args(Limit))
 
-TERMS: Final = fields.Why("the terms of an offer: every node decides by them, and they speak of no patient")
+TERMS: Final = fields.Why("an offer's terms of use, which every node evaluates and which mention no patient")
 ASKED: Final = fields.Why(
-    "what somebody wants data for: every node decides by it, and the asker answers for it"
+    "the intended use of the data, which every node evaluates and for which the requester is accountable"
 )
 
 Disease = Annotated[str, msgspec.Meta(max_length=32, pattern=r"^[A-Z]{2,12}:[0-9A-Za-z]{1,16}\Z")]
-"""As an ontology names it: MONDO:0005105."""
+"""An ontology code, such as MONDO:0005105."""
 Region = Annotated[str, msgspec.Meta(max_length=6, pattern=r"^[A-Z]{2}(-[A-Z0-9]{1,3})?\Z")]
-"""Of ISO 3166: `DE`, or a part of it, `DE-BY`."""
+"""An ISO 3166 country or subdivision, such as `DE` or `DE-BY`."""
 Type = Annotated[str, msgspec.Meta(min_length=1, max_length=TYPE_CHARS_MAX)]
 Months = Annotated[int, msgspec.Meta(ge=1, le=MONTHS_MAX)]
 
 
 class Terms(codec.Wire, frozen=True):
-    """A permission and its modifiers, and what some of them need: the `diseases` of DS, the `regions` of GS, the `type`
-    of research of RS, and the `months` of TS."""
+    """A permission and its modifiers, with their parameters: `diseases` for DS, `regions` for GS, the research `type`
+    for RS and `months` for TS.
+    """
 
     codes: Annotated[list[Code], msgspec.Meta(min_length=1, max_length=len(CODES)), TERMS]
     diseases: Annotated[list[Disease], msgspec.Meta(max_length=DISEASES_MAX), TERMS]
@@ -80,8 +82,11 @@ class Terms(codec.Wire, frozen=True):
 
 
 class Asked(codec.Wire, frozen=True):
-    """What somebody wants the data for. `region` is where they are worked on, `type` the type of research, if it has
-    one. `agrees` are the duties that the researcher takes on."""
+    """The intended use of a dataset.
+
+    `region` is where the data is processed, `type` is the optional research type, and `agrees` lists the
+    obligations that the researcher accepts.
+    """
 
     aims: Annotated[list[Aim], msgspec.Meta(min_length=1, max_length=len(get_args(Aim))), ASKED]
     diseases: Annotated[list[Disease], msgspec.Meta(max_length=DISEASES_MAX), ASKED]
@@ -96,8 +101,11 @@ class Asked(codec.Wire, frozen=True):
 
 
 class Answer(NamedTuple):
-    """`code` forbids it; `why` says what a person decides about, or what is special about a no. `duties` go with a
-    yes."""
+    """The decision on a data request.
+
+    `code` is the code that denies it, `why` explains a manual review or a denial, and `duties` are the obligations
+    attached to an approval.
+    """
 
     verdict: Literal["yes", "no", "person"]
     code: str = ""
@@ -113,12 +121,14 @@ class Answer(NamedTuple):
 
 
 Within = Callable[[str, Collection[str]], bool | None]
-"""Whether a disease is one of these, or narrower than one; None where nobody said where it belongs."""
+"""Returns whether a disease is one of the given diseases or a subtype, or None if it is not in the hierarchy."""
 
 
 class Question(NamedTuple):
-    """A request for data on these terms. `met` are the conditions about who asks that somebody found to be met;
-    `is_within` is whether all its diseases are those of the terms, None where that is not known."""
+    """The input to the rules: the terms, the intended use and the attested requester conditions (`met`).
+
+    `is_within` is whether the terms cover every requested disease, or None if that is unknown.
+    """
 
     terms: Terms
     asked: Asked
@@ -135,7 +145,7 @@ PERMITS: Final[dict[str, Callable[[Question, str], bool]]] = {
     "DS": lambda one, aim: aim == "methods" or (aim == "disease" and one.is_within is True),
     "POA": lambda one, aim: aim in ("ancestry", "methods"),
 }
-"""Whether research with this aim is permitted. New methods are, as long as no modifier says otherwise."""
+"""For each permission, whether it allows a purpose. Methods development is allowed unless a modifier forbids it."""
 
 HOLDS: Final[dict[str, Callable[[Question], bool]]] = {
     "CC": lambda one: True,
@@ -157,17 +167,17 @@ HOLDS: Final[dict[str, Callable[[Question], bool]]] = {
     "TS": lambda one: one.asked.months is not None and one.asked.months <= (one.terms.months or 0),
     "US": lambda one: "US" in one.met,
 }
-"""Whether a modifier lets the request pass."""
+"""For each modifier, whether a request satisfies it."""
 
 
 def decide(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> Answer:
-    """What the terms say to a request."""
+    """Evaluate a request against terms of use."""
     by_codes = _by_codes(terms, asked, met, within)
     if not asked.topics:
         return by_codes
-    # Who decides must know what they would overrule.
+    # Tell the reviewer which denial an approval would overrule.
     overruled = f"; by the codes alone, {by_codes}" if by_codes.verdict == "no" else ""
-    return Answer("person", why=f"it is about {', '.join(asked.topics)}{overruled}")
+    return Answer("person", why=f"the request concerns {', '.join(asked.topics)}{overruled}")
 
 
 def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> Answer:
@@ -176,7 +186,7 @@ def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) 
     if "care" in asked.aims and permission != "NRES" and "CC" not in modifiers:
         return Answer("no", permission, "research only")
     is_unplaced = permission == "DS" and "disease" in asked.aims and one.is_within is None
-    if is_unplaced:  # what is forbidden wherever the disease belongs is nothing for a person to decide
+    if is_unplaced:  # a request that is denied for any disease does not need manual review
         one = one._replace(is_within=True)
     if not all(PERMITS[permission](one, aim) for aim in asked.aims if aim != "care"):
         return Answer("no", permission)
@@ -184,47 +194,52 @@ def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) 
     if forbids is not None:
         return Answer("no", forbids)
     if is_unplaced:
-        return Answer("person", why="nobody said of which wider disease this is one")
+        return Answer("person", why="the disease is not in the provider's disease hierarchy")
     return Answer("yes", duties=tuple(code for code in modifiers if code in DUTIES))
 
 
 def accepted(terms: Terms) -> tuple[str, ...]:
-    """For which aims the permission is, whatever the modifiers add."""
+    """Return the purposes that the permission allows, ignoring the modifiers."""
     nothing = Asked(["other"], [], [], None, None, None, False, False, False, [])
     one = Question(terms, nothing, (), True)
     return tuple(aim for aim in get_args(Aim) if aim != "care" and PERMITS[terms.codes[0]](one, aim))
 
 
-# --- what is written as it should be ----------------------------------------------------------------------------------
+# --- validation -------------------------------------------------------------------------------------------------------
 
 
 def fault_of(terms: Terms) -> str | None:
-    """What is wrong with terms: they have one permission, first, and what their codes need, and no more."""
+    """Describe why the terms are invalid, or return None.
+
+    Valid terms start with their only permission and have exactly the parameters that their codes need.
+    """
     permission, *modifiers = terms.codes
     if permission not in PERMISSIONS or not set(modifiers).isdisjoint(PERMISSIONS):
-        return f"terms have one permission, and it stands first: {', '.join(PERMISSIONS)}"
+        return f"the terms must have exactly one permission, listed first: {', '.join(PERMISSIONS)}"
     if len(set(modifiers)) < len(modifiers):
-        return "a code stands there twice"
+        return "a code is listed twice"
     given = {"DS": terms.diseases, "GS": terms.regions, "RS": terms.type, "TS": terms.months}
     wrong = next((code for code, value in given.items() if bool(value) != (code in terms.codes)), None)
     return None if wrong is None else f"{wrong} {NEEDS[wrong]}"
 
 
 NEEDS: Final = {
-    "DS": "goes with diseases, and they with it",
-    "GS": "goes with regions, and they with it",
-    "RS": "goes with a type of research, and that with it",
-    "TS": "goes with a number of months, and that with it",
+    "DS": "and diseases must be given together",
+    "GS": "and regions must be given together",
+    "RS": "and a research type must be given together",
+    "TS": "and a number of months must be given together",
 }
 
 
 def _together(placed: list[bool | None]) -> bool | None:
-    """Of several diseases: one that is certainly another is enough for a no."""
+    """Combine the results for several diseases: False if any is False, otherwise None if any is unknown or there are
+    none.
+    """
     if False in placed:
         return False
     return None if None in placed or not placed else True
 
 
 def _is_in(region: str | None, regions: Collection[str]) -> bool:
-    """A country has its parts in it."""
+    """Return whether the region or its country is in the list."""
     return region is not None and (region in regions or region[:2] in regions)

@@ -1,4 +1,4 @@
-"""What is offered and what is asked for, as people write it down: one JSON object each.
+"""Parse the JSON files that describe a dataset offer and a data request.
 
     {"title": "Blood of people with melanoma", "codes": ["DS", "US"], "DS": ["MONDO:0005105"], "US": ["r-101"],
      "price": "1000 USD", "patients_share_percent": 20, "smallest": 5, "fields": ["diagnosis", "age"]}
@@ -6,8 +6,8 @@
     {"purpose": "disease", "disease": "MONDO:0005105", "organisation": "not for profit", "use": "not commercial",
      "country": "DE", "months": 12, "agrees_to": ["PUB"]}
 
-What speaks of researchers by name (US, IS, PS) stays with the institution that wrote it. What a request does not say
-counts as not promised: who does not say that their use is not commercial, wants data for a commercial one.
+The lists of approved parties (US, IS, PS) never leave the provider. A request promises only what it states: if it
+does not say that the use is non-commercial, the use counts as commercial.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ AIMS: Final[Mapping[str, str]] = {
     "cc": "care",
     "mds": "methods",
 }
-"""Purposes, as words and as the codes of what they are for."""
+"""The accepted spellings of each purpose: its name or its Data Use Ontology code."""
 COUNTRIES: Final = {"UK": "GB", "EL": "GR"}
-"""What people write for codes of ISO 3166."""
+"""Common country abbreviations that differ from ISO 3166."""
 NAMED: Final[tuple[str, ...]] = ("IS", "PS", "US")
-"""Conditions that name who is approved."""
+"""The codes that need a list of approved parties."""
 ACCEPTED: Final = (
     "give a purpose: disease (with its code), health, ancestry, methods, other (any other research) or care"
 )
@@ -62,17 +62,17 @@ REQUEST_MEMBERS: Final = (
     *("purpose", "disease", "topics", "population", "country", "months", "genetic", "use", "organisation"),
     *("agrees_to", "user", "institution", "project", "ethics_approval", *LABELS),
 )
-"""What files may have. A misspelt member would give data away for nothing, or hide what a request is about."""
+"""The allowed keys. Others are rejected, because a misspelt key could drop the price or hide a request's topic."""
 EXPECTED: Final = {
-    "regions": "GS: expected codes of ISO 3166, such as DE or DE-BY",
-    "region": "country: expected a code of ISO 3166, such as DE or DE-BY",
+    "regions": "GS: expected ISO 3166 codes, such as DE or DE-BY",
+    "region": "country: expected an ISO 3166 code, such as DE or DE-BY",
     "topics": f"topics: expected some of {', '.join(get_args(duo.Topic))}",
     "agrees": f"agrees_to: expected some of {', '.join(duo.DUTIES)}",
     "diseases": f"expected {duo.DISEASES_MAX} diseases at most",
-    "type": f"a type of research has {duo.TYPE_CHARS_MAX} characters at most",
+    "type": f"a research type can have at most {duo.TYPE_CHARS_MAX} characters",
     "codes": "codes: expected each once",
 }
-"""What is said where a value does not fit the ledger's types, by their fields."""
+"""The error message for each field whose value does not fit the ledger's type."""
 
 _T = TypeVar("_T")
 _W = TypeVar("_W", bound=codec.Wire)
@@ -80,8 +80,11 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 @dataclass(frozen=True, slots=True)
 class Described:
-    """An offer before it is on the ledger. `named` are the users, institutions and projects that are approved, by
-    code; `share` is the patients', in percent of the price; `demands` are what is asked of a researcher's visas."""
+    """An offer as read from a file, before it is submitted to the ledger.
+
+    `named` lists the approved users, institutions and projects by code. `share` is the patients' percentage of the
+    price, and `demands` are the required visas.
+    """
 
     terms: Terms
     title: str = ""
@@ -97,7 +100,7 @@ class Described:
 
     @property
     def document(self) -> bytes:
-        """What everybody reads of it: nobody's name is there."""
+        """The public description of the offer, which omits the names of approved parties."""
         said = {"title": self.title, "about": self.about, "fields": self.fields}
         visas = {"visas": sorted({one.type for one in self.demands})} if self.demands else {}
         return json.dumps({**said, **visas}, ensure_ascii=False).encode()
@@ -105,7 +108,7 @@ class Described:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What is asked for, and who asks: user, institution, project, and whether an ethics committee approved."""
+    """A data request: the intended use, the user, institution and project, and whether it has ethics approval."""
 
     asked: Asked
     user: str = ""
@@ -115,7 +118,7 @@ class Request:
 
     @property
     def claimed(self) -> list[duo.Condition]:
-        """The conditions about who asks that are met if those whom the request names are approved."""
+        """The requester conditions that would be met if every party named in the request were approved."""
         who: dict[duo.Condition, object] = {
             "IRB": self.has_approval,
             "IS": self.institution,
@@ -125,8 +128,7 @@ class Request:
         return [code for code, name in who.items() if name]
 
     def met(self, named: Mapping[str, frozenset[str]]) -> list[duo.Condition]:
-        """The conditions about who asks that are met, if the request says the truth: whoever looks at the researcher's
-        visas makes sure of that."""
+        """Return the requester conditions that are met if the request is truthful, as the visa checker verifies."""
         who: dict[duo.Condition, str] = {"IS": self.institution, "PS": self.project, "US": self.user}
         found = [code for code, name in who.items() if _folded(name) in named.get(code, ())]
         return ["IRB", *found] if self.has_approval else found
@@ -136,16 +138,17 @@ class Request:
 
 
 def read_offer(raw: bytes, ontology: Ontology | None = None) -> Described:
-    """Raises Refused `datasets.bad_offer`."""
+    """Parse an offer file. Raises `datasets.bad_offer` if it is invalid."""
     return offer_of(_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), ontology)
 
 
 def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Described:
-    """As `read_offer`, of what was read already."""
+    """Build an offer from parsed JSON, with the same checks on its values as `read_offer`."""
     part = _Part(said, BAD_OFFER)
     known = ontology or Ontology()
     listed = [duo_codes.code(one) for one in part.texts("codes")]
-    listed.sort(key=lambda one: one not in duo.PERMISSIONS)  # the permission first, the others as they stand
+    # put the permission first and keep the order of the rest
+    listed.sort(key=lambda one: one not in duo.PERMISSIONS)
     fits: dict[str, Any] = {
         "codes": listed,
         "diseases": part.checked("DS", known.code),
@@ -160,9 +163,11 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Descr
         raise BAD_OFFER(fault)
     named = {code: frozenset(_folded(one) for one in part.texts(code)) for code in NAMED if code in listed}
     if empty := [code for code, who in named.items() if not who]:
-        raise BAD_OFFER(f"{empty[0]} goes with the names of who is approved")
+        raise BAD_OFFER(f"{empty[0]} needs a list of approved names")
     if idle := [code for code in NAMED if part.texts(code) and code not in listed]:
-        raise BAD_OFFER(f"it names who is approved, and would let anybody pass: add {idle[0]} to its codes")
+        raise BAD_OFFER(
+            f"the offer lists approved names but does not enforce them: add {idle[0]} to its codes"
+        )
     return Described(
         terms=terms,
         title=part.text("title"),
@@ -179,12 +184,12 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Descr
 
 
 def read_request(raw: bytes, ontology: Ontology | None = None) -> Request:
-    """Raises Refused `datasets.bad_request`."""
+    """Parse a request file. Raises `datasets.bad_request` if it is invalid."""
     return request_of(_object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), ontology)
 
 
 def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Request:
-    """As `read_request`, of what was read already."""
+    """Build a request from parsed JSON, with the same checks on its values as `read_request`."""
     part = _Part(said, BAD_REQUEST)
     known = ontology or Ontology()
     purposes = [AIMS.get(_folded(one)) for one in part.texts("purpose")]
@@ -193,7 +198,7 @@ def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Req
     diseases = part.checked("disease", known.code)
     if "disease" in purposes and not diseases:
         raise BAD_REQUEST(
-            "its purpose is a disease, and it does not say which: give its code, such as MONDO:0005105"
+            "the purpose is disease research, but no disease is named: give its code, such as MONDO:0005105"
         )
     country = part.text("country")
     fits: dict[str, Any] = {
@@ -220,17 +225,17 @@ def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Req
 
 
 def region(text: str) -> str:
-    """A code of ISO 3166: `de`, `DE-BY`. What is none, the ledger's types refuse."""
+    """Normalise an ISO 3166 code such as `de` or `DE-BY`. The ledger's types validate it later."""
     plain = text.strip().upper()
     return COUNTRIES.get(plain, plain)
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    """Members of an object, of the kinds that they must have."""
+    """Type-checked access to the members of a JSON object."""
 
     said: Mapping[str, Any]
     refusal: Refusal
@@ -240,18 +245,18 @@ class _Part:
         if value is None:
             return ""
         if not isinstance(value, str):
-            raise self.refusal(f"{name}: expected a text")
+            raise self.refusal(f"{name}: expected a string")
         return value.strip()
 
     def texts(self, name: str) -> list[str]:
         value = self.said.get(name)
         found = [value] if isinstance(value, str) else [] if value is None else value
         if not isinstance(found, list) or not all(isinstance(one, str) for one in found):
-            raise self.refusal(f"{name}: expected a text, or a list of texts")
+            raise self.refusal(f"{name}: expected a string or a list of strings")
         return [one.strip() for one in found if one.strip()]
 
     def checked(self, name: str, check: Callable[[str], _T]) -> list[_T]:
-        """Texts as something makes of them, without those that come twice."""
+        """Convert each string of a member with `check` and remove duplicates."""
         try:
             return list(dict.fromkeys(check(one) for one in self.texts(name)))
         except Refused as refusal:
@@ -300,15 +305,15 @@ def _object(raw: bytes, what: str, members: Sequence[str], refusal: Refusal) -> 
     for name, value in found.items():
         member = spelled.get(_folded(name))
         if member is None:
-            raise refusal(f"{name[:64]!r} is none of {', '.join(members)}")
+            raise refusal(f"{name[:64]!r} is not one of {', '.join(members)}")
         if member in said:
-            raise refusal(f"it has {member} twice")
+            raise refusal(f"the key {member} appears twice")
         said[member] = value
     return said
 
 
 def _wire(kind: type[_W], fits: Mapping[str, Any], refusal: Refusal) -> _W:
-    """With the bounds that the ledger's types have."""
+    """Build a ledger value, validating each field against the bounds of its type."""
     for one in msgspec.structs.fields(kind):
         try:
             msgspec.convert(fits[one.name], one.type)
@@ -321,7 +326,8 @@ def _fields(listed: Sequence[str]) -> tuple[str, ...]:
     names = {one.casefold(): one for one in reversed(listed)}
     if len(names) > FIELDS_MAX or not names.keys().isdisjoint((PATIENT, PERSON)):
         raise BAD_OFFER(
-            f"fields: {FIELDS_MAX} at most, and neither {PATIENT} nor {PERSON}: no id is delivered"
+            f"fields: at most {FIELDS_MAX} are allowed, and not {PATIENT} or {PERSON}, because ids are never "
+            "delivered"
         )
     return tuple(one for one in dict.fromkeys(listed) if names[one.casefold()] == one)
 

@@ -1,7 +1,7 @@
-"""Data sets and purposes in the words of the Broad Institute's system (DUOS), as terms and requests.
+"""Convert data use descriptions from the Broad Institute's DUOS system into terms and requests.
 
-DUOS weighs a permission and whether a company asks, and leaves whatever else is said of a purpose to a person. Data
-without a permission are read as data without a restriction.
+DUOS evaluates only the permission and whether the requester is for-profit. Any other aspect of a purpose needs
+manual review. A dataset without a permission is treated as unrestricted.
 
 Source: DataBiosphere/consent-ontology, schema version 4.
 """
@@ -43,14 +43,14 @@ TOPICS: Final[Mapping[str, Topic]] = {
 
 
 def terms(said: Mapping[str, Any]) -> Terms:
-    """Of a data set."""
+    """Convert a DUOS dataset description into terms of use."""
     permission = next((code for name, code in PERMISSIONS.items() if said.get(name)), "NRES")
     diseases = _diseases(said) if permission == "DS" else []
     return Terms([permission, *(["NPU"] if said.get("nonProfitUse") else [])], diseases, [], None, None)  # type: ignore[list-item]
 
 
 def asked(said: Mapping[str, Any]) -> Asked:
-    """Of a purpose. One that says nothing that DUOS weighs is for a person."""
+    """Convert a DUOS research purpose. If it states nothing that DUOS evaluates, it needs manual review."""
     aims = [aim for name, aim in AIMS.items() if said.get(name)]
     topics = [topic for name, topic in TOPICS.items() if said.get(name)]
     if not aims and not topics and said.get("nonProfitUse") is None:
@@ -77,5 +77,5 @@ def _diseases(said: Mapping[str, Any]) -> list[str]:
         else [None]
     )
     if None in found:
-        raise BAD_REQUEST(f"diseaseRestrictions: {str(listed)[:100]} are no codes of diseases")
+        raise BAD_REQUEST(f"diseaseRestrictions: {str(listed)[:100]} is not a list of disease codes")
     return [one for one in found if one]

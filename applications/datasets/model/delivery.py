@@ -1,7 +1,7 @@
-"""A delivery: a table of what was offered, without a patient's id, sealed to whoever ordered it.
+"""Build, encrypt and check delivery files: tables of the offered fields, without patient ids.
 
-Each person has a random name in it, a new one every time, so that two deliveries cannot be put together by it; and the
-rows come in another order each time. So nobody can guess the file, and its hash on the chain tells nothing.
+Every delivery gives each patient a new random pseudonym and shuffles the rows. Two deliveries therefore cannot be
+joined by pseudonym, and the file cannot be guessed from its hash on the chain.
 """
 
 from __future__ import annotations
@@ -28,15 +28,18 @@ _CONTENT: Final = Tag("consilium/datasets/content/1")
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """What one row has of one patient, by field."""
+    """One row of a patient's data, by field name."""
 
     patient: bytes
     values: Mapping[str, str]
 
 
 def read_table(raw: bytes, patient: Callable[[str], bytes]) -> list[Row]:
-    """A CSV file whose column `patient` says whose each row is. Raises Refused `datasets.bad_data`, and as `patient`,
-    which reads that column."""
+    """Parse a CSV file whose `patient` column identifies each row's patient.
+
+    Raises:
+        Refused: `datasets.bad_data`, or any error from `patient`, which parses that column.
+    """
     try:
         names, found = table = csv_reader.read_table(raw, [PATIENT])
     except ValueError as error:
@@ -58,7 +61,7 @@ def read_table(raw: bytes, patient: Callable[[str], bytes]) -> list[Row]:
 
 
 def as_offered(rows: Sequence[Row], fields: Sequence[str]) -> list[Row]:
-    """The rows with their columns called as the offer calls them, however a spreadsheet wrote the letters."""
+    """Rename the columns to match the offer, ignoring case."""
     called = {one.casefold(): one for one in fields}
     return [
         Row(row.patient, {called.get(name.casefold(), name): cell for name, cell in row.values.items()})
@@ -67,8 +70,7 @@ def as_offered(rows: Sequence[Row], fields: Sequence[str]) -> list[Row]:
 
 
 def require_fields(rows: Sequence[Row], offered: Sequence[str]) -> None:
-    """That there are rows, and each has what was offered, and nothing to which nobody agreed. Raises Refused
-    `datasets.bad_data`."""
+    """Raise `datasets.bad_data` unless there is at least one row and every row has exactly the offered fields."""
     if not rows:
         raise BAD_DATA("it has no rows")
     for row in rows:
@@ -81,7 +83,7 @@ def require_fields(rows: Sequence[Row], offered: Sequence[str]) -> None:
 
 
 def made(rows: Sequence[Row], fields: Sequence[str]) -> bytes:
-    """The table that is delivered, as CSV. Its buyer may open it in a spreadsheet, so no cell is a formula."""
+    """Build the pseudonymised, shuffled CSV file. Formulas are escaped because the buyer may use a spreadsheet."""
     names = {row.patient: secrets.token_hex(NAME_BYTES) for row in rows}
     lines = [[names[row.patient], *(row.values[one] for one in fields)] for row in rows]
     SystemRandom().shuffle(lines)
@@ -89,32 +91,33 @@ def made(rows: Sequence[Row], fields: Sequence[str]) -> bytes:
 
 
 def require_delivered(table: bytes, fields: Sequence[str], people: int) -> None:
-    """That a table which arrived has the fields that were offered, and as many persons as the ledger was told. Raises
-    Refused `datasets.bad_data`."""
+    """Raise `datasets.bad_data` unless a received table has the offered fields and the recorded number of patients."""
     try:
         head, *rows = csv_reader.read_exact(table) or [[]]
     except ValueError as error:
         raise BAD_DATA(str(error)) from None
     if head != [PERSON, *map(csv_writer.escape_formula, fields)]:
-        raise BAD_DATA(f"it has the columns {', '.join(head)[:200]}; offered were {', '.join(fields)}")
+        raise BAD_DATA(
+            f"the file has the columns {', '.join(head)[:200]}, but the offer lists {', '.join(fields)}"
+        )
     if (found := len({row[0] for row in rows if row})) != people:
-        raise BAD_DATA(f"it has {found} persons; delivered were {people}")
+        raise BAD_DATA(f"the file has {found} patients, but the ledger records {people}")
 
 
 def content_of(table: bytes) -> Digest:
-    """What stands for a delivered table on the ledger (32 bytes)."""
+    """Return the 32-byte digest that identifies a delivered table on the ledger."""
     return _CONTENT.digest(table)
 
 
 def seal(table: bytes, recipient: bytes) -> bytes:
-    """For an institution, by its encryption key. Raises Refused `datasets.bad_data` where it is too long."""
+    """Encrypt a table for the recipient's public key. Raises `datasets.bad_data` if it is too large."""
     if len(table) > DATA_BYTES_MAX:
         raise BAD_DATA(f"{len(table)} bytes; the limit is {DATA_BYTES_MAX}. Order it in several deliveries")
     return boxes.seal_to(recipient, table)
 
 
 def opened(sealed: bytes, key: boxes.BoxKey) -> bytes:
-    """The table that was sealed. Raises Refused `datasets.not_seen`."""
+    """Decrypt a delivered table. Raises `datasets.not_seen` if decryption fails."""
     try:
         return boxes.open_sealed(key, sealed)
     except Refused:

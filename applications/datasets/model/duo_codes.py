@@ -1,4 +1,4 @@
-"""The codes of GA4GH's Data Use Ontology as people and files write them: by shorthand, id or label.
+"""Look up GA4GH Data Use Ontology codes by shorthand, id or label.
 
 Source: EBISPOT/DUO, release 2021-02-23, CC-BY-4.0.
 """
@@ -39,7 +39,7 @@ PUBLISHED: Final[Mapping[str, tuple[str, str]]] = {
     "TS": ("DUO:0000025", "time limit on use"),
     "US": ("DUO:0000026", "user specific restriction"),
 }
-"""The id and the label of each."""
+"""The ontology id and label of each code."""
 
 _BY_NAME: Final = {
     name.casefold(): code for code, (number, label) in PUBLISHED.items() for name in (code, number, label)
@@ -48,21 +48,20 @@ _ID: Final = re.compile(r"(?:.*[/#])?DUO[_:](\d{7})", re.IGNORECASE)
 
 
 def code(text: str) -> str:
-    """A code by its shorthand, id, address or label. Raises Refused `datasets.bad_offer`."""
+    """Return the code for a shorthand, id, URL or label. Raises `datasets.bad_offer` if it is unknown."""
     plain = " ".join(text.split())
     number = _ID.fullmatch(plain)
     found = _BY_NAME.get(f"duo:{number[1]}" if number else plain.casefold())
     if found is None:
         raise BAD_OFFER(
-            f"{plain[:64]!r} is no code of the Data Use Ontology: there are {', '.join(sorted(CODES))}"
+            f"{plain[:64]!r} is not a Data Use Ontology code: use one of {', '.join(sorted(CODES))}"
         )
     return found
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """The ontology as its makers publish it, as a table: how many rows it has, which codes to give to data, and which
-    of them this program does not know."""
+    """A summary of a published Data Use Ontology table: its row count, its codes and the unsupported codes."""
 
     rows: int
     codes: tuple[str, ...]
@@ -70,7 +69,7 @@ class Release:
 
 
 def read_release(raw: bytes) -> Release:
-    """Rows without a shorthand are groups of codes. Raises Refused `datasets.bad_ontology`."""
+    """Parse a release table. Rows without a shorthand are groups. Raises `datasets.bad_ontology` if it is invalid."""
     try:
         rows = [row for _, row in csv_reader.read_table(raw, ["shorthand"], allow_short_rows=True).records()]
     except ValueError as error:

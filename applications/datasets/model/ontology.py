@@ -1,7 +1,7 @@
-"""Diseases and what they belong to, as ontologies are published: Mondo's OBO file, or a table.
+"""Read a disease hierarchy from Mondo's OBO file or from a table.
 
-The ledger has the lines that an institution's terms need (`datasets.place`). A disease can stand below several others,
-as lung cancer is a cancer and a lung disorder.
+An institution loads the entries that its terms need with `datasets.place`. A disease can have several parents: lung
+cancer is both a cancer and a lung disorder.
 """
 
 from __future__ import annotations
@@ -25,25 +25,31 @@ _TAG: Final = re.compile(r"^(id|name|is_a|is_obsolete): *(.*?)(?: *[!{].*)?$", r
 
 @dataclass(frozen=True, slots=True)
 class Ontology:
-    """By its code, directly below which others a disease is; and codes by their labels."""
+    """A disease hierarchy: the direct parents of each code, and the code for each label."""
 
     wider: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
 
     def code(self, text: str) -> str:
-        """A disease by its code, however that is written, or by its label. Raises Refused `datasets.bad_request`."""
+        """Return the code for a disease code in any notation or for a label.
+
+        Raises `datasets.bad_request` if unknown.
+        """
         found = code_of(text) or self.labels.get(_folded(text))
         if found is None:
             raise BAD_REQUEST(f"the disease {text[:64]!r}: give its code, such as MONDO:0005105 for melanoma")
         return found
 
     def lines(self, below: Iterable[str] = ()) -> list[Placed]:
-        """What the ledger is told: all lines, or those of some diseases and all that are narrower. Raises Refused
-        `datasets.bad_ontology`."""
+        """Return the entries to load into the ledger: all of them, or only the given diseases and their subtypes.
+
+        Raises:
+            Refused: `datasets.bad_ontology` if a given disease is not in the hierarchy.
+        """
         wanted = set(below)
         unknown = sorted(wanted.difference(self.wider))
         if unknown:
-            raise BAD_ONTOLOGY(f"it has no {unknown[0]}")
+            raise BAD_ONTOLOGY(f"the file does not contain {unknown[0]}")
         narrower: dict[str, list[str]] = {}
         for one, wider in self.wider.items():
             for each in wider:
@@ -57,14 +63,19 @@ class Ontology:
 
 
 def code_of(text: str) -> str | None:
-    """`MONDO:0005105`, `mondo_0005105` or its address, as the first; None where it is no code."""
+    """Normalise `mondo_0005105` or an ontology URL to `MONDO:0005105`. Return None if the text is not a code."""
     found = _CODE.fullmatch(text.strip())
     return f"{found[1].upper()}:{found[2]}" if found else None
 
 
 def read(raw: bytes) -> Ontology:
-    """An OBO file, or a table with the columns id, parent and label, where a disease with several parents has a row for
-    each or names them all. Raises Refused `datasets.bad_ontology`."""
+    """Parse an OBO file, or a table with the columns id, parent and label.
+
+    In a table, a disease with several parents has one row per parent or lists them all in one cell.
+
+    Raises:
+        Refused: `datasets.bad_ontology`.
+    """
     try:
         text = text_files.decode_lines(raw)
     except ValueError as error:
@@ -74,11 +85,11 @@ def read(raw: bytes) -> Ontology:
     for one, parents, label in _obo(text) if _TERM.search(text) else _table(text):
         code = code_of(one)
         if code is None:
-            raise BAD_ONTOLOGY(f"{one[:64]!r} is no code of a disease")
+            raise BAD_ONTOLOGY(f"{one[:64]!r} is not a disease code")
         known = wider.setdefault(code, {})
         known.update(dict.fromkeys(filter(None, map(code_of, parents))))
         if len(known) > WIDER_MAX:
-            raise BAD_ONTOLOGY(f"{code} is below more than {WIDER_MAX} others")
+            raise BAD_ONTOLOGY(f"{code} has more than {WIDER_MAX} parents")
         if label:
             labels.setdefault(_folded(label), code)
     if not wider:
@@ -87,7 +98,7 @@ def read(raw: bytes) -> Ontology:
 
 
 def _obo(text: str) -> Iterable[tuple[str, list[str], str]]:
-    """The terms that are in use."""
+    """Yield the id, parents and name of each term that is not obsolete."""
     parts = _TERM.split(text)
     for kind, body in zip(parts[1::2], parts[2::2], strict=True):
         tags: dict[str, list[str]] = {}

@@ -1,11 +1,11 @@
-"""What an institution demands of visas: of one, for how long, with which others beside it; and policies made of that.
+"""Evaluate visa requirements and access policies against a researcher's GA4GH visas.
 
-A demand names a type, and values, sources or kinds of people (`by`) of which one must fit. GA4GH writes these as
-`const:TEXT`, `pattern:TEXT*` or `split_pattern:ONE;OTHER*`; plain text means itself. A visa can have conditions of its
-own: it counts only beside another, for as long as that one does.
+A requirement (`Demand`) names a visa type and the accepted values, sources or asserting roles (`by`). GA4GH writes
+these as `const:TEXT`, `pattern:TEXT*` or `split_pattern:ONE;OTHER*`; plain text matches exactly. A visa with its
+own conditions is valid only while the visas that satisfy them are valid.
 
-A policy has groups of demands, one of which must be met as a whole. A file of policies says which of them open which
-views of which data (the form is that of Google's implementation for GA4GH).
+A policy is satisfied if all requirements in one of its groups are met. A policy file maps policies to views of
+datasets, in the format of Google's GA4GH implementation.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _VARIABLE: Final = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 @dataclass(frozen=True, slots=True)
 class Demand:
-    """One visa: None where anything will do. `seconds` is for how long it must still count."""
+    """A requirement for one visa. None accepts any value. The visa must stay valid for `seconds`."""
 
     type: str
     value: Sequence[str] | None = None
@@ -37,11 +37,11 @@ class Demand:
     seconds: float = 0
 
     def is_met(self, visas: Sequence[Visa], now_s: float) -> bool:
-        """Whether one of the visas fits, and counts for all the time."""
+        """Return whether one of the visas matches and stays valid for the required time."""
         return any(self.fits(one) and counts(one, visas, now_s, self.seconds) for one in visas)
 
     def fits(self, visa: Visa) -> bool:
-        """Whether it says what is demanded."""
+        """Return whether the visa has the required type, value, source and asserting role."""
         return (
             visa.type == self.type
             and _is_one_of(visa.value, self.value)
@@ -51,7 +51,7 @@ class Demand:
 
 
 def counts(visa: Visa, visas: Sequence[Visa], now_s: float, seconds: float = 0) -> bool:
-    """Whether a visa counts for so long, and one group of its conditions is met by the visas beside it."""
+    """Return whether a visa stays valid for `seconds` and the other visas satisfy one group of its conditions."""
     if visa.trouble(now_s, seconds):
         return False
     others = [replace(one, only_with=()) for one in visas if one is not visa]
@@ -60,7 +60,7 @@ def counts(visa: Visa, visas: Sequence[Visa], now_s: float, seconds: float = 0) 
 
 
 def ends_s(visa: Visa, visas: Sequence[Visa], now_s: float) -> float:
-    """Until when one that counts does so: no longer than the visas that meet its conditions."""
+    """Return when a valid visa expires, which is no later than the visas that satisfy its conditions."""
     others = [one for one in visas if one is not visa and not one.trouble(now_s)]
     groups = [
         min(
@@ -73,7 +73,7 @@ def ends_s(visa: Visa, visas: Sequence[Visa], now_s: float) -> float:
 
 
 def verdicts(read: Sequence[Read], now_s: float) -> list[str]:
-    """Of each visa of a passport `counts`, or why not."""
+    """Return `counts` for each valid visa of a passport, and the reason for each invalid one."""
     sound = [one.visa for one in read if not one.fault]
     return [
         one.verdict(now_s)
@@ -84,15 +84,15 @@ def verdicts(read: Sequence[Read], now_s: float) -> list[str]:
 
 
 def demand(said: Mapping[str, Any], seconds: float | None = None) -> Demand:
-    """One as files have it. Raises Refused `datasets.bad_request`."""
+    """Parse a visa requirement from JSON. Raises `datasets.bad_request` if it is invalid."""
     if not isinstance(said.get("type"), str):
-        raise BAD_REQUEST("a demand names the type of a visa")
+        raise BAD_REQUEST("a visa requirement must name a visa type")
     wanted = {
         name: _texts(said[name], name) for name in ("value", "source", "by") if said.get(name) is not None
     }
     lasting = said.get("seconds", 0) if seconds is None else seconds
     if type(lasting) not in (int, float) or lasting < 0:
-        raise BAD_REQUEST("a demand lasts for a number of seconds")
+        raise BAD_REQUEST("a visa requirement's duration must be a non-negative number of seconds")
     return Demand(said["type"], seconds=float(lasting), **wanted)
 
 
@@ -101,21 +101,22 @@ def demand(said: Mapping[str, Any], seconds: float | None = None) -> Demand:
 
 @dataclass(frozen=True, slots=True)
 class Policies:
-    """A file of policies: which views of which data there are, and what each takes."""
+    """A policy file: the views of each dataset and the visas that they require."""
 
     trusted: Mapping[str, Any] = field(default_factory=dict)
     policies: Mapping[str, Any] = field(default_factory=dict)
     resources: Mapping[str, Any] = field(default_factory=dict)
 
     def views(self, visas: Sequence[Visa], now_s: float) -> list[str]:
-        """What somebody with these visas may see now: `data/view/role`, in order. What has no policy nobody may.
-        Raises Refused `datasets.bad_request`."""
+        """Return the sorted `data/view/role` paths that these visas unlock now. A role without a policy is denied.
+
+        Raises:
+            Refused: `datasets.bad_request` if a policy is malformed.
+        """
         try:
             return self._views(visas, now_s)
         except (AttributeError, TypeError, re.error) as error:
-            raise BAD_REQUEST(
-                f"a policy, or a role that names one, is not of the usual form: {error}"
-            ) from None
+            raise BAD_REQUEST(f"a policy, or a role that refers to one, is malformed: {error}") from None
 
     def _views(self, visas: Sequence[Visa], now_s: float) -> list[str]:
         found = []
@@ -128,7 +129,7 @@ class Policies:
         return sorted(found)
 
     def _is_met(self, asked: Mapping[str, Any], visas: Sequence[Visa], now_s: float) -> bool:
-        """A policy that nobody wrote down lets nobody in."""
+        """Return whether the visas satisfy the named policy. An undefined policy denies access."""
         policy = self.policies.get(str(asked.get("name")))
         if not isinstance(policy, dict):
             return False
@@ -145,7 +146,7 @@ class Policies:
         )
 
     def _demand(self, said: Mapping[str, Any], given: Mapping[str, str]) -> Demand:
-        """With the variables of its policy, and with sources in the place of the names of groups."""
+        """Parse a requirement, substituting the policy's variables and expanding groups of trusted sources."""
         filled = {
             name: _VARIABLE.sub(lambda found: given.get(found[1], ""), text)
             if isinstance(text, str)
@@ -168,7 +169,7 @@ class Policies:
 
 
 def read_policies(raw: bytes) -> Policies:
-    """Raises Refused `datasets.bad_request`."""
+    """Parse a policy file. Raises `datasets.bad_request` if it is invalid."""
     try:
         found = json.loads(as_utf8(raw))
     except (ValueError, RecursionError):
@@ -176,11 +177,11 @@ def read_policies(raw: bytes) -> Policies:
     known = found if isinstance(found, dict) else {}
     parts = ("trustedSources", "policies", "resources")
     if not all(isinstance(known.get(one), dict) for one in parts):
-        raise BAD_REQUEST(f"a file of policies has {', '.join(parts)}")
+        raise BAD_REQUEST(f"a policy file must have {', '.join(parts)}")
     return Policies(known["trustedSources"], known["policies"], known["resources"])
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _is_one_of(text: str, wanted: Collection[str] | None) -> bool:
@@ -200,7 +201,7 @@ def _choices(text: str) -> list[str]:
 
 
 def _plain(pattern: str) -> str:
-    """GA4GH knows `*` and `?` alone; a bracket is itself."""
+    """Escape brackets, because GA4GH patterns support only `*` and `?`."""
     return pattern.replace("[", "[[]")
 
 
@@ -209,7 +210,7 @@ def _texts(value: Any, name: str) -> list[str]:
     if not isinstance(found, list) or not all(
         isinstance(one, str) and len(one) <= PATTERN_CHARS_MAX for one in found
     ):
-        raise BAD_REQUEST(f"{name}: expected a text, or a list of texts")
+        raise BAD_REQUEST(f"{name}: expected a string or a list of strings")
     return found
 
 

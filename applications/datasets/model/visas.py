@@ -1,8 +1,8 @@
-"""Visas of researchers: what somebody says of them, signed, and whether it counts.
+"""Read and verify GA4GH visas, which are signed assertions about a researcher.
 
-A visa is a JWT with the claim `ga4gh_visa_v1`. It counts if its signature fits a key of its issuer, if the institution
-trusts that issuer, and if it is neither expired nor asserted in the future. Keys come from the institution's own file:
-the address that a visa names for its keys is never asked, because whoever forges a visa names one too.
+A visa is a JWT with the claim `ga4gh_visa_v1`. It is valid if a trusted issuer signed it, it has not expired, and
+it was not asserted in the future. Keys come only from the institution's own file. The key URL in a visa is never
+fetched, because a forger could choose it.
 
 Sources: GA4GH Passport 1.2, GA4GH AAI OpenID Connect profile 1.2.
 """
@@ -25,7 +25,7 @@ from consilium.applications.datasets.errors import BAD_KEYS, BAD_PASSPORT
 from consilium.formats import as_utf8, dates
 
 ALGORITHMS: Final = ("RS256", "ES256")
-"""Those that GA4GH names."""
+"""The signature algorithms that GA4GH specifies."""
 RSA_BITS_MIN: Final = 2048
 ISSUERS_MAX: Final = 256
 KEYS_MAX: Final = 64
@@ -34,19 +34,21 @@ TOKEN_CHARS_MAX: Final = 64 * 1024
 TIME_S_MAX: Final = 253_402_300_799
 """The end of the year 9999."""
 UNRENEWED_S: Final = 3_600
-"""A visa whose holder must ask for it anew each time (a Visa Access Token) counts for so long after its issue."""
+"""How long a Visa Access Token is valid after it is issued."""
 PASSPORT: Final = "ga4gh_passport_v1"
 VISA: Final = "ga4gh_visa_v1"
 EXPIRED: Final = "expired"
 FUTURE: Final = "asserted in the future"
 SIGNATURE: Final = "signature"
-ISSUER: Final = "nobody here trusts its issuer"
+ISSUER: Final = "its issuer is not trusted"
 
 
 @dataclass(frozen=True, slots=True)
 class Visa:
-    """What is said: `value` of a `type`, by the organisation `source`, where a person of the kind `by` said so. Times
-    are seconds since 1970. `only_with` are groups of conditions: other visas must meet one of them (`demands`)."""
+    """An assertion of a `value` of some `type`, made by the organisation `source` in the role `by`.
+
+    Times are Unix seconds. `only_with` holds groups of conditions, one of which other visas must satisfy.
+    """
 
     type: str
     value: str
@@ -60,21 +62,23 @@ class Visa:
     only_with: tuple[tuple[Mapping[str, Any], ...], ...] = ()
 
     def trouble(self, now_s: float, seconds: float = 0) -> str:
-        """Why it does not count from now on, for so many seconds; empty where it does."""
+        """Return why the visa is not valid for the next `seconds`, or an empty string if it is."""
         if self.asserted_s > now_s:
             return FUTURE
         return EXPIRED if self.ends_s <= now_s or self.ends_s < now_s + seconds else ""
 
     @property
     def ends_s(self) -> float:
-        """When it counts no more, by itself."""
+        """The visa's own expiry time, ignoring its conditions."""
         return self.expires_s if self.issued_s is None else min(self.expires_s, self.issued_s + UNRENEWED_S)
 
 
 @dataclass(frozen=True, slots=True)
 class Issuer:
-    """One whose visas count: by its address, with its public keys. `sources` are the organisations for which it may
-    speak, if not for all."""
+    """A trusted visa issuer and its public keys.
+
+    If `sources` is not empty, it is trusted only for those organisations.
+    """
 
     address: str
     keys: KeySet
@@ -83,22 +87,22 @@ class Issuer:
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """A visa of a passport, and why it can never count, if so."""
+    """A visa read from a passport, with the reason if it failed verification."""
 
     visa: Visa
     fault: str = ""
 
     def verdict(self, now_s: float) -> str:
-        """`counts`, or why not."""
+        """Return `counts` if the visa is valid now, otherwise the reason why it is not."""
         trouble = self.fault or self.visa.trouble(now_s)
         return f"no: {trouble}" if trouble else "counts"
 
 
-# --- whom an institution trusts ---------------------------------------------------------------------------------------
+# --- trusted issuers --------------------------------------------------------------------------------------------------
 
 
 def read_issuers(raw: bytes) -> dict[str, Issuer]:
-    """The issuers of an institution's file, by their addresses. Raises Refused `datasets.bad_keys`."""
+    """Parse a file of trusted issuers, keyed by URL. Raises `datasets.bad_keys` if it is invalid."""
     listed = _object(raw).get("issuers")
     if not isinstance(listed, list) or not 0 < len(listed) <= ISSUERS_MAX:
         raise BAD_KEYS(f"expected 1 to {ISSUERS_MAX} issuers")
@@ -107,14 +111,14 @@ def read_issuers(raw: bytes) -> dict[str, Issuer]:
 
 
 def issuer(address: str, keys: Sequence[Any], *, short_keys: bool = False) -> Issuer:
-    """One with its keys, as JWKs. Raises Refused `datasets.bad_keys`."""
+    """Build an issuer from its public JWKs. Raises `datasets.bad_keys` if a key is invalid, private or too short."""
     if not 0 < len(keys) <= KEYS_MAX or not all(isinstance(one, dict) for one in keys):
         raise BAD_KEYS(f"{address}: expected 1 to {KEYS_MAX} keys")
     if any("d" in one or one.get("kty") == "oct" for one in keys):
-        raise BAD_KEYS(f"{address}: it holds a secret. Give the public keys")
+        raise BAD_KEYS(f"{address}: the key set contains a private or secret key. Give only the public keys")
     try:
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore", SecurityWarning)  # said below, and with a way out
+            warnings.simplefilter("ignore", SecurityWarning)  # short keys are reported below, with a remedy
             found = KeySet.import_key_set({"keys": list(keys)})
     except (JoseError, ValueError, TypeError, KeyError) as error:
         raise BAD_KEYS(f"{address}: {error}") from None
@@ -133,20 +137,20 @@ def _issuer(one: Any, place: int) -> Issuer:
     found = issuer(address, keys if isinstance(keys, list) else (), short_keys=one.get("short_keys") is True)
     sources = one.get("sources", [])
     if not isinstance(sources, list) or not all(isinstance(source, str) for source in sources):
-        raise BAD_KEYS(f"{address}: sources are addresses")
+        raise BAD_KEYS(f"{address}: sources must be a list of URLs")
     return Issuer(address, found.keys, frozenset(sources))
 
 
-# --- what researchers bring -------------------------------------------------------------------------------------------
+# --- passports --------------------------------------------------------------------------------------------------------
 
 
 def read_passport(raw: bytes, issuers: Mapping[str, Issuer]) -> list[Read]:
-    """The visas of a passport, in its order, each with why it cannot count. Raises Refused `datasets.bad_passport`."""
+    """Verify each visa of a passport, in order. Raises `datasets.bad_passport` if the passport is malformed."""
     return [_read(one, issuers) for one in tokens_of(raw)]
 
 
 def tokens_of(raw: bytes) -> list[str]:
-    """The visas as they were signed: of the answer of a broker, of a passport that is a JWT itself, or one a line."""
+    """Extract the signed visas from a broker's response, a passport JWT, or a file with one visa per line."""
     text = as_utf8(raw).decode("utf-8", "replace").strip()
     if text.startswith("{"):
         listed = _object(raw).get(PASSPORT)
@@ -157,7 +161,7 @@ def tokens_of(raw: bytes) -> list[str]:
     if not isinstance(listed, list) or not all(isinstance(one, str) for one in listed):
         raise BAD_PASSPORT(f"expected {PASSPORT}, a list of visas")
     if not 0 < len(listed) <= VISAS_MAX or any(len(one) > TOKEN_CHARS_MAX for one in listed):
-        raise BAD_PASSPORT(f"{len(listed)} visas; it has 1 to {VISAS_MAX}")
+        raise BAD_PASSPORT(f"the passport has {len(listed)} visas; expected 1 to {VISAS_MAX}")
     return listed
 
 
@@ -172,21 +176,21 @@ def _read(token: str, issuers: Mapping[str, Issuer]) -> Read:
     except (JoseError, ValueError, TypeError):
         return Read(visa, SIGNATURE)
     if known.sources and visa.source not in known.sources:
-        return Read(visa, "its issuer does not speak for this source")
+        return Read(visa, "its issuer is not trusted for this source")
     return Read(visa)
 
 
 def _visa(said: Mapping[str, Any], *, renewed: bool) -> Visa:
-    """What a visa says, proved or not. Raises Refused `datasets.bad_passport`."""
+    """Build a visa from unverified JWT claims. Raises `datasets.bad_passport` if they are malformed."""
     inner = said.get(VISA)
     if not isinstance(inner, dict) or not all(
         isinstance(inner.get(one), str) for one in ("type", "value", "source")
     ):
-        raise BAD_PASSPORT(f"a visa says what, and who says so, in {VISA}: type, value, source")
+        raise BAD_PASSPORT(f"a visa must have type, value and source in {VISA}")
     times = {"exp": said.get("exp"), "asserted": inner.get("asserted")}
     wrong = next((name for name, time in times.items() if not _is_time(time)), None)
     if wrong is not None:
-        raise BAD_PASSPORT(f"the visa {inner['type'][:64]} has no time {wrong}, in seconds since 1970")
+        raise BAD_PASSPORT(f"the visa {inner['type'][:64]} has no valid {wrong} time, in seconds since 1970")
     issued = said.get("iat")
     return Visa(
         type=inner["type"],
@@ -207,19 +211,19 @@ def _is_time(said: Any) -> bool:
 
 
 def conditions_of(said: Any) -> tuple[tuple[Mapping[str, Any], ...], ...]:
-    """Groups of conditions, one of which must be met as a whole. Raises Refused `datasets.bad_passport`."""
+    """Parse a visa's alternative groups of conditions. Raises `datasets.bad_passport` if they are malformed."""
     if said is None:
         return ()
     groups = [[one] if isinstance(one, dict) else one for one in said] if isinstance(said, list) else None
     if groups is None or not all(
         isinstance(one, list) and all(isinstance(c, dict) for c in one) for one in groups
     ):
-        raise BAD_PASSPORT("the conditions of a visa are lists of what else must be there")
+        raise BAD_PASSPORT("a visa's conditions must be lists of objects")
     return tuple(tuple(one) for one in groups)
 
 
 def _unproved(token: str) -> dict[str, Any]:
-    """The claims of a JWT, before anybody has looked at its signature."""
+    """Return a JWT's claims without verifying its signature."""
     return _part(token, 1)
 
 
@@ -230,7 +234,7 @@ def _part(token: str, place: int) -> dict[str, Any]:
     except (IndexError, ValueError, RecursionError):
         found = None
     if not isinstance(found, dict) or len(parts) != 3:
-        raise BAD_PASSPORT(f"{token[:24]!r}… is no JWT")
+        raise BAD_PASSPORT(f"{token[:24]!r}… is not a JWT")
     return found
 
 
@@ -243,10 +247,10 @@ def _object(raw: bytes) -> dict[str, Any]:
 
 
 def seconds(text: str) -> float:
-    """A date-time as seconds since 1970; without a zone, in UTC. Raises ValueError."""
+    """Convert a date-time to Unix seconds, assuming UTC if it has no zone. Raises ValueError if it is invalid."""
     return dates.to_ms(dates.parse(text).start) / 1_000
 
 
 def day(time_s: float) -> str:
-    """The date of a moment, in UTC."""
+    """Return the UTC date of a Unix time."""
     return datetime.fromtimestamp(time_s, UTC).date().isoformat()

@@ -1,4 +1,4 @@
-"""Offers and orders as they stand, with what was published about them."""
+"""Query current dataset offers and orders, and their published descriptions."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from consilium.formats import money
 
 @dataclass(frozen=True, slots=True)
 class Leaflet:
-    """What an institution says of its offer: everybody reads it."""
+    """The public description of an offer."""
 
     title: str = ""
     about: str = ""
     fields: tuple[str, ...] = ()
     visas: tuple[str, ...] = ()
-    """The types of those that researchers need."""
+    """The visa types that a researcher needs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """An offer that stands."""
+    """A current offer with its public description."""
 
     id: bytes
     offered: Offered
@@ -35,7 +35,7 @@ class Known:
 
 
 async def offers(session: Session, owner: bytes | None = None) -> list[Known]:
-    """Those of one institution, or of all."""
+    """Return the current offers of one institution, or of all institutions."""
     state = CertifiedState(session.rpc)
     owners = [owner] if owner else await state.judge(published.publishers)
     listed = await in_parts(owners, partial(standing, session, contract.OWN, contract.OFFERS))
@@ -43,7 +43,7 @@ async def offers(session: Session, owner: bytes | None = None) -> list[Known]:
 
 
 async def offer(session: Session, identifier: bytes) -> Known:
-    """One of them. Raises Refused `datasets.unknown`."""
+    """Return a current offer. Raises `datasets.unknown` if it is missing or has expired."""
     found = await session.state(contract.OFFERS, identifier)
     if found is None or await session.tip_ms() >= found.offer.until_ms:
         raise contract.UNKNOWN(identifier.hex())
@@ -51,7 +51,7 @@ async def offer(session: Session, identifier: bytes) -> Known:
 
 
 async def orders(session: Session) -> list[Standing[Ordered]]:
-    """What the session's institution ordered, and what was ordered from it, until each one's end."""
+    """Return the unexpired orders that the session's institution placed or received."""
     own = await standing(session, contract.OWN, contract.OFFERS)
     placed = await standing(session, contract.PLACED, contract.ORDERS)
     found = await in_parts(
@@ -61,7 +61,7 @@ async def orders(session: Session) -> list[Standing[Ordered]]:
 
 
 async def order(session: Session, identifier: bytes) -> Ordered:
-    """One of them, also after its end. Raises Refused `datasets.unknown`."""
+    """Return an order, even if it has expired. Raises `datasets.unknown` if it does not exist."""
     found = await session.state(contract.ORDERS, identifier)
     if found is None:
         raise contract.UNKNOWN(identifier.hex())
@@ -69,7 +69,7 @@ async def order(session: Session, identifier: bytes) -> Ordered:
 
 
 async def written(session: Session, currency: bytes | None, units: int) -> str:
-    """A sum as people read it: `120.50 USD`; `free` without a currency."""
+    """Format an amount, such as `120.50 USD`, or return `free` if there is no currency."""
     if currency is None:
         return "free"
     found = (await plugins.offered("prices")(session))[currency]
@@ -77,7 +77,7 @@ async def written(session: Session, currency: bytes | None, units: int) -> str:
 
 
 async def leaflet(session: Session, offer: Offer) -> Leaflet:
-    """What its institution published about an offer, which nobody can withdraw."""
+    """Fetch an offer's public description, which cannot be withdrawn."""
     _, content = await documents.fetch(session.rpc, offer.document)
     return read_leaflet(content)
 
@@ -87,7 +87,7 @@ async def _known(session: Session, one: Standing[Offered]) -> Known:
 
 
 def read_leaflet(content: bytes) -> Leaflet:
-    """What somebody published may be anything."""
+    """Parse a published description leniently, because the publisher's content is untrusted."""
     try:
         found = json.loads(content)
     except (ValueError, RecursionError):

@@ -1,6 +1,6 @@
-"""Looking at a researcher: which visas count, what the terms ask of them, and the word that the buyer hands in.
+"""Check a researcher's visas against an offer, and serialise the resulting attestation.
 
-A word goes from the institution that looked to the one that orders, as a small file. It names no person.
+The checking institution sends the attestation to the buyer as a small file that names no person.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ ISSUERS_TOLD_MAX: Final = 8
 
 
 class Looked(NamedTuple):
-    """What was found: the conditions that are met, and until when (seconds since 1970)."""
+    """The result of a visa check: the conditions that are met, and until when (Unix seconds)."""
 
     met: list[duo.Condition]
     until_s: float
@@ -38,25 +38,28 @@ def look(
     issuers: Collection[str],
     now_s: float,
 ) -> Looked:
-    """Whether somebody with these visas may ask, and for how long. Without demands one visa that counts is enough.
+    """Determine which conditions a researcher's visas meet, and until when.
 
-    An approved user is one whose visa was made out to that name. Raises Refused `datasets.not_met`, which says of each
-    visa why it does not count.
+    If the offer requires no particular visa, any valid visa is enough. An approved user must be the subject of a
+    valid visa.
+
+    Raises:
+        Refused: `datasets.not_met`, with the reason why each visa is invalid.
     """
     sound = [one.visa for one in read if not one.fault]
     counting = [one for one in sound if visa_requirements.counts(one, sound, now_s)]
     if not counting:
         judged = zip(read, visa_requirements.verdicts(read, now_s), strict=True)
         why = "; ".join(f"{one.visa.type}: {verdict.removeprefix('no: ')}" for one, verdict in judged)
-        raise NOT_MET(f"{why}. Accepted are visas of {', '.join(sorted(issuers)[:ISSUERS_TOLD_MAX])}")
+        raise NOT_MET(f"{why}. The trusted issuers are {', '.join(sorted(issuers)[:ISSUERS_TOLD_MAX])}")
     if len({(one.issuer, one.subject) for one in counting if one.subject}) > len(
         {one.issuer for one in counting}
     ):
-        raise NOT_MET("they are visas of several people: give those of the researcher alone")
+        raise NOT_MET("the visas belong to several people: give only the researcher's own")
     missing = next((one for one in wanted if not one.is_met(sound, now_s)), None)
     if missing is not None:
         raise NOT_MET(
-            f"asked for is {missing.type}" + (f" {', '.join(missing.value)}" if missing.value else "")
+            f"the offer requires {missing.type}" + (f" {', '.join(missing.value)}" if missing.value else "")
         )
     lasting = [(visa, visa_requirements.ends_s(visa, sound, now_s)) for visa in counting]
     ends = [max(end for visa, end in lasting if one.fits(visa)) for one in wanted]
@@ -67,8 +70,10 @@ def look(
 
 
 def require_own_file(own: Described | None, terms: duo.Terms, leaflet: Leaflet) -> None:
-    """Without the offer's very file, nobody would look for the visas that it asks for. Raises Refused
-    `datasets.bad_offer`."""
+    """Raise `datasets.bad_offer` unless the original offer file is given when needed.
+
+    Without that file, the offer's visa requirements would go unchecked.
+    """
     if own is not None and own.terms != terms:
         raise BAD_OFFER(f"--terms is the file of another offer: this one has {' '.join(terms.codes)}")
     if missing := set(leaflet.visas).difference(one.type for one in (own.demands if own else ())):
@@ -76,7 +81,7 @@ def require_own_file(own: Described | None, terms: duo.Terms, leaflet: Leaflet) 
 
 
 class Written(msgspec.Struct, frozen=True):
-    """A word as a file, with the offer that it is for."""
+    """The file format of a visa attestation, which also names its offer."""
 
     format: Annotated[str, msgspec.Meta(max_length=64)]
     offer: Hex16
@@ -89,7 +94,7 @@ class Written(msgspec.Struct, frozen=True):
 
     @property
     def word(self) -> Word:
-        """What the ledger is given."""
+        """The attestation in its ledger form."""
         return Word(
             bytes(self.order),
             bytes(self.checker),
@@ -101,7 +106,7 @@ class Written(msgspec.Struct, frozen=True):
 
 
 def written(offer: bytes, word: Word) -> Written:
-    """To be handed to the buyer."""
+    """Convert an attestation to the file format that is sent to the buyer."""
     return Written(
         FORMAT,
         Hex16(offer),

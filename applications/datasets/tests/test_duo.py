@@ -47,20 +47,20 @@ def answer(said: str, asked: Asked, *met: str) -> str:
             "DS",
             {"diseases": ["MONDO:1"]},
             "",
-            "a person decides: nobody said of which wider disease this is one",
+            "a person decides: the disease is not in the provider's disease hierarchy",
         ),
         ("DS", {"diseases": ["MONDO:1", DIABETES]}, "", "no: DS"),
         ("DS", {"aims": ["methods"], "diseases": []}, "", "yes"),
         ("DS NMDS", {"aims": ["methods"]}, "", "yes"),
         ("DS NMDS", {"aims": ["methods"], "diseases": [DIABETES]}, "", "no: NMDS"),
         ("HMB", {"aims": ["ancestry", "health"]}, "", "no: HMB"),
-        ("HMB", {"topics": ["crime"]}, "", "a person decides: it is about crime"),
+        ("HMB", {"topics": ["crime"]}, "", "a person decides: the request concerns crime"),
         ("DS GS", {"diseases": ["MONDO:1"], "region": "US"}, "", "no: GS"),
         (
             "GRU US",
             {"topics": ["crime"]},
             "",
-            "a person decides: it is about crime; by the codes alone, no: US",
+            "a person decides: the request concerns crime; by the codes alone, no: US",
         ),
         ("POA", {"aims": ["care"]}, "", "no: POA: research only"),
         ("POA CC", {"aims": ["care"]}, "", "yes"),
@@ -119,8 +119,8 @@ def test_terms_have_one_permission_and_no_code_twice(said: str) -> None:
 
 
 def test_terms_have_what_their_codes_need_and_no_more() -> None:
-    assert duo.fault_of(Terms(["DS"], [], [], None, None)) == "DS goes with diseases, and they with it"
-    assert duo.fault_of(Terms(["GRU"], [], ["DE"], None, None)) == "GS goes with regions, and they with it"
+    assert duo.fault_of(Terms(["DS"], [], [], None, None)) == "DS and diseases must be given together"
+    assert duo.fault_of(Terms(["GRU"], [], ["DE"], None, None)) == "GS and regions must be given together"
 
 
 def test_a_code_is_known_however_it_is_written() -> None:

@@ -70,16 +70,16 @@ def test_an_offer_is_the_same_however_it_is_written() -> None:
     ("change", "told"),
     [
         ({"codes": []}, "it has no codes"),
-        ({"codes": ["GRU", "XYZ"]}, "'XYZ' is no code"),
-        ({"codes": ["GRU", "US"]}, "US goes with the names"),
-        ({"codes": ["DS"]}, "DS goes with diseases"),
+        ({"codes": ["GRU", "XYZ"]}, "'XYZ' is not a Data Use Ontology code"),
+        ({"codes": ["GRU", "US"]}, "US needs a list of approved names"),
+        ({"codes": ["DS"]}, "DS and diseases must be given together"),
         ({"codes": ["DS"], "DS": "melanoma"}, "give its code"),
-        ({"codes": ["GRU", "GS"], "GS": ["Germany"]}, "GS: expected codes of ISO 3166"),
+        ({"codes": ["GRU", "GS"], "GS": ["Germany"]}, "GS: expected ISO 3166 codes"),
         ({"US": ["r-101"]}, "add US to its codes"),
-        ({"fields": ["Patient", "age"]}, "no id is delivered"),
+        ({"fields": ["Patient", "age"]}, "ids are never delivered"),
         ({"smallest": -1}, "smallest: expected a whole number"),
         ({"patients": "perhaps"}, "expected consent or objection"),
-        ({"fields": 7}, "fields: expected a text"),
+        ({"fields": 7}, "fields: expected a string"),
     ],
 )
 def test_a_bad_offer_says_what_is_wrong(change: dict[str, Any], told: str) -> None:
@@ -93,7 +93,7 @@ def test_a_bad_offer_says_what_is_wrong(change: dict[str, Any], told: str) -> No
     [
         ({"purpose": None}, "give a purpose: disease"),
         ({"purpose": "curiosity"}, "'curiosity' has no code: give a purpose"),
-        ({"disease": None}, "does not say which"),
+        ({"disease": None}, "no disease is named"),
         ({"use": "maybe"}, "expected commercial or not commercial"),
         ({"topics": ["weather"]}, "expected some of children, .*weather"),
         ({"ethics_approval": "pending"}, "expected true or false"),
@@ -125,9 +125,9 @@ def test_what_a_request_does_not_say_is_not_promised() -> None:
 
 
 def test_a_misspelt_member_is_refused_and_letter_case_is_no_misspelling() -> None:
-    with pytest.raises(Refused, match="'prize' is none of"):
+    with pytest.raises(Refused, match="'prize' is not one of"):
         documents.read_offer(b'{"codes": "GRU", "prize": "1000 USD"}')
-    with pytest.raises(Refused, match="'topic' is none of"):
+    with pytest.raises(Refused, match="'topic' is not one of"):
         documents.read_request(b'{"purpose": "health", "topic": "crime"}')
     assert documents.read_offer(b'{"Codes": "GRU", "Price": "5 USD"}').price == "5 USD"
     raw = (

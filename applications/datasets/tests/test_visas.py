@@ -58,7 +58,7 @@ def test_both_algorithms_count() -> None:
     [
         ({"exp": NOW_S}, "no: expired"),
         ({"asserted": NOW_S + 1}, "no: asserted in the future"),
-        ({"iss": "https://other.example"}, "no: nobody here trusts its issuer"),
+        ({"iss": "https://other.example"}, "no: its issuer is not trusted"),
     ],
 )
 def test_a_visa_that_does_not_count_says_why(claims: dict[str, Any], told: str) -> None:
@@ -103,7 +103,7 @@ def test_an_issuer_has_keys_that_are_public_and_long_enough() -> None:
     said = {"issuers": [{"issuer": ISSUER, "keys": {"keys": PUBLIC}, "sources": ["https://other.example"]}]}
     known = visas.read_issuers(json.dumps(said).encode())
     (read,) = visas.read_passport(token().encode(), known)
-    assert read.verdict(NOW_S) == "no: its issuer does not speak for this source"
+    assert read.verdict(NOW_S) == "no: its issuer is not trusted for this source"
 
 
 def test_a_condition_is_met_by_another_visa_for_as_long_as_it_counts() -> None:
@@ -123,7 +123,7 @@ def test_a_condition_is_met_by_another_visa_for_as_long_as_it_counts() -> None:
     "end", [float("inf"), float("nan"), 10**400, NOW_S * 1000, "2030-01-01"], ids=lambda one: str(one)[:12]
 )
 def test_a_visa_ends_at_a_time(end: object) -> None:
-    with pytest.raises(Refused, match="no time exp"):
+    with pytest.raises(Refused, match="no valid exp time"):
         verdict(token(exp=end))
 
 
@@ -138,7 +138,7 @@ def test_no_word_is_given_without_the_file_that_asks_for_visas() -> None:
 
 def test_policies_of_another_form_are_refused() -> None:
     resources = {"data": {"views": {"all": {"roles": {"viewer": {"policies": ["bona fide"]}}}}}}
-    with pytest.raises(Refused, match="usual form"):
+    with pytest.raises(Refused, match="is malformed"):
         visa_requirements.Policies(resources=resources).views([], NOW_S)
 
 
@@ -151,9 +151,9 @@ def test_an_approved_user_is_one_whose_visa_says_so() -> None:
     ]
     assert researcher_checks.look(read, own, named, (), TRUSTED, NOW_S) == (["IRB", "US"], NOW_S + DAY_S)
     assert researcher_checks.look(read, others, named, (), TRUSTED, NOW_S).met == ["IRB"]
-    with pytest.raises(Refused, match=f"expired. Accepted are visas of {ISSUER}"):
+    with pytest.raises(Refused, match=f"expired. The trusted issuers are {ISSUER}"):
         researcher_checks.look(read, own, named, (), TRUSTED, NOW_S + DAY_S)
-    with pytest.raises(Refused, match="asked for is Grant"):
+    with pytest.raises(Refused, match="the offer requires Grant"):
         researcher_checks.look(read, own, named, [Demand("Grant")], TRUSTED, NOW_S)
 
 

@@ -1,4 +1,4 @@
-"""`consilium devices plan`, `watch`, `looks`, `answer`, `close`: when somebody has to look, and who does."""
+"""The `consilium devices` commands that define monitoring plans and handle their alerts."""
 
 from __future__ import annotations
 
@@ -48,21 +48,21 @@ async def plan(
     session: Session,
     chosen: Node,
     name: PlanArgument,
-    rules: Annotated[
-        list[str] | None, argument("[RULE]...", "When somebody has to look, as a sentence.")
-    ] = None,
+    rules: Annotated[list[str] | None, argument("[RULE]...", "An alert rule, written as a sentence.")] = None,
     ask: WhoOption = (),  # type: ignore[assignment]
     within: Annotated[
-        int, option("--within TIME", "How long each has before the next is asked.", parser=duration)
+        int,
+        option("--within TIME", "How long each responder has before the alert escalates.", parser=duration),
     ] = 15 * contract.MINUTE_MS,
-    end: Annotated[bool, option("--end", "The plan ends.")] = False,
+    end: Annotated[bool, option("--end", "End the plan.")] = False,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Say when somebody has to look at a patient's readings, who is asked, and who is asked next.
+    """Define a monitoring plan: its alert rules and the order in which responders are asked.
 
-    A rule is a sentence: *systolic blood pressure above 180 mmHg*, *no reading for 24 hours*. `watch` says for whom the
-    plan is. It stands on the ledger before anybody is asked by it, and nobody reads the rules there.
+    A rule is a sentence, such as *systolic blood pressure above 180 mmHg* or *no reading for 24 hours*. Use `watch`
+    to assign patients. The plan is recorded on the ledger before it raises any alert, but its rules are not
+    readable there.
     """
     async with opened(session, chosen, book) as known:
         before = next((one for one in await known.book.ask(alerts.plans) if one.name == name), None)
@@ -71,12 +71,13 @@ async def plan(
             try:
                 await client.plan(session, ended.id, bytes(32), (), 1)
             except Refused as refusal:
-                if refusal.code != contract.UNKNOWN_PLAN.code:  # it ended, and the program was killed
+                # an earlier run ended the plan and was then killed
+                if refusal.code != contract.UNKNOWN_PLAN.code:
                     raise
             await known.book.change(partial(alerts.drop_plan, name=name), of_devices=True)
-            return Answer({"name": name}, f"plan {name} has ended, and watches nobody")
+            return Answer({"name": name}, f"plan {name} has ended and no longer monitors any patient")
         if not rules or not ask:
-            raise Refused("cli.bad_value", "give a rule at least, and whom to --ask")
+            raise Refused("cli.bad_value", "give at least one rule, and a responder with --ask")
         read = read_rules(rules)
         text = "\n".join(one.text for one in read)
         salt = token_bytes(SALT_BYTES)
@@ -91,7 +92,7 @@ async def plan(
 @app.command("plans", epilog=example("consilium devices plans --node demo/node-0"))
 @signed(by=anybody)
 async def plans(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
-    """List the plans: when somebody has to look, who is asked in which order, and for how many patients."""
+    """List the monitoring plans with their rules, responders and number of patients."""
     async with opened(session, chosen, book) as known:
         return output.plans(await known.book.ask(alerts.plans), await known.book.ask(alerts.watched))
 
@@ -108,13 +109,15 @@ async def watch(
     session: Session,
     chosen: Node,
     name: PlanArgument,
-    patient: Annotated[list[bytes] | None, variant(options.Patient, "Who; may be given again.")] = None,
-    everybody: Annotated[bool, option("--all", "All patients who have a device now.")] = False,
-    ends: Annotated[bool, option("--stop", "Not any more.")] = False,
+    patient: Annotated[
+        list[bytes] | None, variant(options.Patient, "The patient to monitor. Repeatable.")
+    ] = None,
+    everybody: Annotated[bool, option("--all", "Monitor all patients who currently have a device.")] = False,
+    ends: Annotated[bool, option("--stop", "Stop monitoring these patients.")] = False,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Hold patients' readings against a plan from now on."""
+    """Start checking patients' readings against a monitoring plan."""
     async with opened(session, chosen, book) as known:
         now_ms = session.clock_ms
         if everybody:
@@ -134,7 +137,7 @@ async def watch(
 @app.command("looks", epilog=example("consilium devices looks --node demo/node-0"))
 @signed(by=anybody)
 async def looks_(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
-    """List what somebody has to look at: whom it is about, why, since when, and whose turn it is."""
+    """List open alerts with the patient, the rule, the time raised and the current responder."""
     async with opened(session, chosen, book) as known:
         waiting = await follow(session, known.book)
         found = await client.looks(session, [one.id for one in waiting])
@@ -147,16 +150,16 @@ async def looks_(session: Session, chosen: Node, *, book: BookOption = None) -> 
 async def flag(
     session: Session, chosen: Node, name: PlanArgument, patient: options.Patient, *, book: BookOption = None
 ) -> Answer:
-    """Have somebody look at a patient by a plan, without a reading that says so."""
+    """Raise an alert for a patient manually, using a plan's responders."""
     async with opened(session, chosen, book) as known:
         meant = await known.book.ask(partial(alerts.plan_of, name=name))
         now_ms = session.clock_ms
-        async with known.book.alone():  # the gateway flags what it finds, too
+        async with known.book.alone():  # the gateway also raises alerts
             look = await known.book.change(partial(alerts.ask_for, who=patient, plan=name, now_ms=now_ms))
             await client.flag(session, look, meant.id)
             await known.book.change(partial(alerts.flagged, look=look, flagged_ms=now_ms))
     return Answer(
-        {"look": look.hex(), "patient": patient.hex()}, f"{look.hex()}: somebody is asked. {output.NOT_WOKEN}"
+        {"look": look.hex(), "patient": patient.hex()}, f"{look.hex()}: alert raised. {output.NOT_WOKEN}"
     )
 
 
@@ -170,7 +173,7 @@ async def answer(
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Say that you look at it now, as whoever's turn it is. That is on the record."""
+    """Acknowledge an alert as its current responder. The ledger records the acknowledgement."""
     async with opened(session, chosen, book) as known:
         await follow(session, known.book)
         others = await asked_by_others(session, known.book, known.owner)
@@ -195,12 +198,12 @@ async def close(
     session: Session,
     chosen: Node,
     look: LooksArgument = None,
-    note: Annotated[str, option("--note TEXT", "What it was: it goes into the chart.")] = "",
+    note: Annotated[str, option("--note TEXT", "A note on the outcome, which is added to the chart.")] = "",
     everything: AllOption = False,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Say that nobody needs to look any more."""
+    """Close an alert that needs no further attention."""
     async with opened(session, chosen, book) as known:
         await follow(session, known.book)
         others = await asked_by_others(session, known.book, known.owner)
@@ -212,5 +215,8 @@ async def close(
     value = {"closed": [one.hex() for one in meant], "note": note}
     told = f"closed: {', '.join(one.hex() for one in meant) or 'nothing'}"
     if note and None in meant.values():
-        told += ". Your note is in no chart: tell it to who asked you, for only they know whom it is about"
+        told += (
+            ". Your note was not added to a chart: send it to the institution that raised the alert, "
+            "because only it knows the patient"
+        )
     return Answer(value, told)

@@ -1,6 +1,6 @@
-"""`consilium devices`: patients who measure at home, for whoever looks after them.
+"""The `consilium devices` command group for remote patient monitoring.
 
-The commands about each subject are a module, which is imported once one of them is run.
+Each module is imported only when one of its commands runs.
 """
 
 from __future__ import annotations

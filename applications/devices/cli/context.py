@@ -1,4 +1,4 @@
-"""What the commands of devices have in common: the institution's book, and whom and what people mean."""
+"""Shared options of the `consilium devices` commands, and access to the institution's local database."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ BookOption = Annotated[
     Path | None,
     option(
         "--book FILE",
-        "Where the institution keeps its devices and readings.",
-        show_default=f"`{BOOK_FILE}` in the node's folder, else here",
+        "The institution's local database of devices and readings.",
+        show_default=f"`{BOOK_FILE}` in the node's folder, or in the current folder",
     ),
 ]
 
 
 def device_name(text: str) -> str:
-    """What is printed on a device, as somebody typed it. Raises Refused `cli.bad_value`."""
+    """Normalise a typed serial number. Raises `cli.bad_value` if it is empty or too long."""
     found = " ".join(text.split())
     if not 0 < len(found) <= WORD_CHARS_MAX:
         raise Refused("cli.bad_value", f"{found[:40]!r}: give the device's serial number")
@@ -44,55 +44,63 @@ DeviceArgument = Annotated[
     str,
     argument(
         "DEVICE",
-        "Its serial number, as it is printed on the device, or what it calls itself when it sends.",
+        "The serial number printed on the device, or the identifier that it sends.",
         parser=device_name,
     ),
 ]
 LooksArgument = Annotated[
     list[str] | None,
-    argument("[LOOK]...", "Its id, or how that begins: see `looks`.", show_default="the only one that waits"),
+    argument(
+        "[LOOK]...",
+        "An alert id or its first digits, as listed by `looks`.",
+        show_default="the only open alert",
+    ),
 ]
-AllOption = Annotated[bool, option("--all", "All that wait here: after a day without a network, say.")]
+AllOption = Annotated[
+    bool, option("--all", "Apply to all of this institution's open alerts, for example after an outage.")
+]
 WhoOption = Annotated[
     list[bytes],
     option(
         "--ask WHO",
-        "Who is asked: staff, a team, or an institution. Give it again for who is asked next.",
+        "A responder: a staff member, team or institution. Repeat in escalation order.",
         parser=identity_id,
     ),
 ]
 
 
 class Opened(NamedTuple):
-    """An institution's book."""
+    """An institution's open local database and its owner."""
 
     book: Book
     owner: Owner
 
     @property
     def zone(self) -> ZoneInfo:
-        """Where its patients are."""
+        """The patients' time zone."""
         return ZoneInfo(self.owner.zone)
 
 
 @asynccontextmanager
 async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[Opened]:
-    """The book of the institution that the session speaks for, or works for. Raises Refused `devices.anothers_book`."""
+    """Open the local database of the institution that the session represents or works for.
+
+    Raises:
+        Refused: `devices.anothers_book` if the database or node belongs to another institution.
+    """
     known = await session.identity_of(session.identity)
     who = known.sponsor if known.kind in EMPLOYED and known.sponsor else session.identity
     folder = folder_of(chosen)
     if path is None and folder is not None and not (folder / BOOK_FILE).exists():
         owner = chosen.institution().identity
         if owner != who:
-            raise ANOTHERS_BOOK(
-                f"{folder} is a node of {owner.hex()}, and whoever signs belongs to {who.hex()}"
-            )
+            raise ANOTHERS_BOOK(f"{folder} is a node of {owner.hex()}, but the signer belongs to {who.hex()}")
     async with Book(path or (folder or Path()) / BOOK_FILE) as book:
         yield Opened(book, await book.owner(who, zone_here()))
 
 
 def zone_here() -> str:
-    """The time zone of this computer: days are cut as its clock shows them."""
+    """Return this computer's time zone, which determines where each day starts and ends."""
     named = os.environ.get("TZ", "").lstrip(":") or str(LOCALTIME.resolve()).rpartition("zoneinfo/")[2]
     try:
         return ZoneInfo(named).key if named else "UTC"
@@ -103,10 +111,12 @@ def zone_here() -> str:
 async def looks_meant(
     book: Book, others: Iterable[bytes], typed: Sequence[str] | None, state: State | None
 ) -> dict[bytes, Look | None]:
-    """What somebody is to look at, by the first digits of the ids; all that is in a `state`, where one is given; else
-    the only thing that waits. `others` is what other institutions ask for: of that nothing more is known here.
+    """Select alerts by id prefix, or all alerts in `state`, or else the only open alert.
 
-    Raises Refused `cli.bad_value`, `cli.ambiguous`.
+    `others` are alerts raised by other institutions. They map to None because their details are not stored locally.
+
+    Raises:
+        Refused: `cli.bad_value` if no alert matches, or `cli.ambiguous` if several do.
     """
     own = await book.ask(alerts.waiting)
     if state is not None:
@@ -117,7 +127,8 @@ async def looks_meant(
         found = [one for one in known if one.hex().startswith(text.lower())]
         if not found:
             raise Refused(
-                "cli.bad_value", f"{text[:100]!r}: nothing waits under this id" if text else "nothing waits"
+                "cli.bad_value",
+                f"{text[:100]!r}: no open alert has this id" if text else "there are no open alerts",
             )
         if len(found) > 1:
             named = ", ".join(one.hex()[:12] for one in found[:5])

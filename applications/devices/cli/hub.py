@@ -1,4 +1,4 @@
-"""`consilium devices gateway`, and all that is about gateways: their keys, what they anchor, and proofs of it."""
+"""The `consilium devices` commands that run device gateways, manage their keys and prove readings."""
 
 from __future__ import annotations
 
@@ -62,20 +62,20 @@ async def gateway(
         list[Path] | None,
         argument(
             "[FILE]...",
-            "Readings: one a line, FHIR R4, Open mHealth, or a table.",
+            "Files of readings: JSON lines, FHIR R4, Open mHealth or a table.",
             show_default="standard input",
         ),
     ] = None,
     listen: Annotated[
         int | None,
-        option("--listen PORT", "Go on, and take lines from this port of this computer.", min=0, max=65_535),
+        option("--listen PORT", "Keep running and accept readings on this local port.", min=0, max=65_535),
     ] = None,
-    device: Annotated[str, option("--device DEVICE", "Which device a table is of.")] = "",
+    device: Annotated[str, option("--device DEVICE", "The device that produced a table of readings.")] = "",
     keep: Annotated[
         int,
         option(
             "--keep TIME",
-            "How long the book has what came, 35d at least: longer than your devices do.",
+            "How long to retain readings: at least 35d, and longer than your devices retain them.",
             parser=duration,
             show_default="400d",
         ),
@@ -83,13 +83,13 @@ async def gateway(
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Take in what devices send, and anchor it each minute. Days that are over go into the charts.
+    """Receive device readings, anchor them on the ledger every minute and add completed days to the charts.
 
-    Each line that comes by the port gets an answer once it is safe: a sender who hears none sends it again, and it
-    counts once. The program may be ended at any moment, and started again.
+    Each line received on the port is acknowledged once it is stored. A sender can safely retry, because duplicates
+    count once. You can stop and restart the gateway at any time.
     """
     if keep < KEPT_MS_MIN:
-        raise Refused("cli.bad_value", "--keep: 35d at least")
+        raise Refused("cli.bad_value", "--keep must be at least 35d")
     async with opened(session, chosen, book) as known, AsyncExitStack() as stack:
         at = Gateway(session, known.book, known.owner, _recorder(session, chosen), kept_ms=keep)
         await at.begin()
@@ -106,7 +106,7 @@ async def gateway(
             report.stands(so_far.value, partial(say, text=str(so_far.shown)))
         if listen is not None:
             port = await stack.enter_async_context(listener.serving(at, listen, known.zone, tally))
-            report.note(f"listening on {listener.HOST}:{port}; Ctrl-C ends it. {output.NOT_WOKEN}")
+            report.note(f"listening on {listener.HOST}:{port}; press Ctrl-C to stop. {output.NOT_WOKEN}")
             await _for_ever(at, report, tally)
         if not files:
             async with asyncio.TaskGroup() as tasks:
@@ -118,7 +118,7 @@ async def gateway(
 
 
 async def _for_ever(at: Gateway, report: Report, tally: listener.Tally) -> None:
-    """Do each minute what is to be done then. A network that is away is waited for."""
+    """Run the gateway's periodic work every minute, retrying while the network is unreachable."""
     minute, is_told = 0, False
     while True:
         if at.minute != minute or await at.has_news():
@@ -129,7 +129,7 @@ async def _for_ever(at: Gateway, report: Report, tally: listener.Tally) -> None:
                 if not is_away(refusal):
                     raise
                 if not is_told:
-                    report.note(f"{refusal}: what comes is kept, and anchored later")
+                    report.note(f"{refusal}: incoming readings are stored and will be anchored later")
                 is_told = True
             else:
                 is_told = False
@@ -144,7 +144,11 @@ def _say(report: Report, done: Done, tally: listener.Tally) -> None:
 
 
 def _recorder(session: Session, chosen: Node) -> Session | None:
-    """Who records days: whoever signs, unless that is a gateway; then the institution, where its wallet is at hand."""
+    """Return the session that writes daily records.
+
+    This is the signer, unless the signer is a gateway. In that case it is the institution, or None without its
+    wallet.
+    """
     if session.wallet.role != "application":
         return session
     try:
@@ -157,7 +161,7 @@ def _recorder(session: Session, chosen: Node) -> Session | None:
 @app.command("anchor", epilog=example("consilium devices anchor --node demo/node-0"))
 @signed(by=anybody)
 async def anchor(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
-    """Do now what the gateway does each minute: anchor, have people look, and record days that are over."""
+    """Run the gateway's periodic work once: anchor readings, raise alerts and record completed days."""
     async with opened(session, chosen, book) as known:
         at = Gateway(session, known.book, known.owner, _recorder(session, chosen))
         await at.begin()
@@ -168,12 +172,12 @@ async def anchor(session: Session, chosen: Node, *, book: BookOption = None) -> 
 @signed(by=institution)
 async def enrol(
     session: Session,
-    out: Annotated[Path, argument("FILE", "Where the gateway's new wallet goes.", parser=free_path)],
+    out: Annotated[Path, argument("FILE", "The file for the gateway's new wallet.", parser=free_path)],
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Make a key for a gateway that stands elsewhere, and let it anchor for this institution.
+    """Create a key for a remote gateway and authorise it to anchor readings for this institution.
 
-    It runs as `consilium devices gateway --wallet FILE`, with a book of its own.
+    Run it with `consilium devices gateway --wallet FILE`. It uses its own local database.
     """
     wallet = Wallet.create(out.stem, "application")
     await asyncio.to_thread(save, wallet, out, passphrase(passphrase_file, str(out), confirm=True))
@@ -185,19 +189,19 @@ async def enrol(
 @signed(by=institution)
 async def revoke(
     session: Session,
-    gateway: Annotated[bytes, argument("GATEWAY", "Its id: see `gateways`.", parser=identity_id)],
+    gateway: Annotated[
+        bytes, argument("GATEWAY", "The gateway's id, as listed by `gateways`.", parser=identity_id)
+    ],
 ) -> Answer:
-    """End what a gateway may do: it was stolen, or is no longer needed. What it anchored stays."""
+    """Revoke a stolen or retired gateway. The readings that it already anchored remain valid."""
     done = await client.revoke(session, gateway)
-    return Answer(
-        {"gateway": gateway.hex(), **committed(done)}, f"gateway {gateway.hex()} anchors nothing more"
-    )
+    return Answer({"gateway": gateway.hex(), **committed(done)}, f"gateway {gateway.hex()} is revoked")
 
 
 @app.command("gateways", epilog=example("consilium devices gateways --node demo/node-0"))
 @signed(by=anybody)
 async def gateways(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
-    """List this institution's gateways: which are silent since when, and how many minutes are missing."""
+    """List this institution's gateways with their status, last anchor and number of missing minutes."""
     async with opened(session, chosen, book) as known:
         found = await client.gateways(session, known.owner.who)
         return output.gateways(found, session.clock_ms, known.zone)
@@ -214,21 +218,27 @@ async def prove(
     session: Session,
     chosen: Node,
     device: DeviceArgument,
-    number: Annotated[int, argument("NUMBER", "Of the reading.", min=0)],
-    out: Annotated[Path, variant(options.OutFile, "Where the proof goes.")],
+    number: Annotated[int, argument("NUMBER", "The reading's sequence number.", min=0)],
+    out: Annotated[Path, variant(options.OutFile, "The file for the proof.")],
     run: Annotated[
-        int | None, option("--run RUN", "Of the device's counter.", min=0, show_default="the newest")
+        int | None,
+        option(
+            "--run RUN",
+            "The run of the device's counter. A reset starts a new run.",
+            min=0,
+            show_default="the newest",
+        ),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Write a proof that a reading came when it did, and was not changed since. It shows no other reading."""
+    """Write a proof of when a reading arrived and that it is unchanged. It reveals no other reading."""
     async with opened(session, chosen, book) as known:
         entry = await known.book.ask(partial(assignments.entry_of, device=device, run=run, number=number))
         raw = await proofs.prove(session, known.book, known.owner, entry)
     write_new(out, raw)
     return Answer(
-        {"file": str(out), "bytes": len(raw)}, f"{out}: `consilium devices verify` checks it, at any node"
+        {"file": str(out), "bytes": len(raw)}, f"{out}: check it at any node with `consilium devices verify`"
     )
 
 
@@ -236,17 +246,17 @@ async def prove(
 @signed(by=nobody)
 async def verify(
     session: Session,
-    file: Annotated[Path, argument("FILE", "What `prove` wrote.")],
+    file: Annotated[Path, argument("FILE", "A proof written by `prove`.")],
     trusted: Annotated[
         bytes | None,
         option(
             "--trusted-header HASH",
-            "Demand that it rests on this header, whose hash you know from elsewhere.",
+            "Require the proof to use this block header, whose hash you obtained from a trusted source.",
             parser=digits(32, "a header's hash"),
             show_default="the network's genesis",
         ),
     ] = None,
 ) -> Answer:
-    """Check a proof, and say what came in when. Programs do it without a node: `proving.verify`."""
+    """Verify a proof and show the reading and its arrival time. Programs can call `proofs.verify` offline."""
     raw = read_given(file, proofs.PROOF_BYTES_MAX)
     return output.proved(proofs.verify(raw, session.genesis, trusted))

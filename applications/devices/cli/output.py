@@ -1,4 +1,4 @@
-"""What the commands of devices say, for people and for programs. Times are those of the patients' place."""
+"""Text and JSON output of the `consilium devices` commands. Times are in the patients' time zone."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ from consilium.applications.devices.workflows.hub import Done
 from consilium.applications.devices.workflows.listener import Tally
 from consilium.applications.devices.workflows.proofs import Proved
 
-NOT_WOKEN: Final = "Nobody is woken by this program: look here as often as your patients need it."
+NOT_WOKEN: Final = "This program does not page staff: check for alerts as often as your patients need."
 WRONG_SHOWN_MAX: Final = 20
 _SAID: Final = {
     Mark.LATE: "late",
     Mark.OUT_OF_ORDER: "out of order",
-    Mark.UNTIMED: "when it came",
-    Mark.CONTRADICTS: "another value: the first one counts",
+    Mark.UNTIMED: "time of arrival",
+    Mark.CONTRADICTS: "conflicting value: the first one is used",
 }
 
 
 def clock(time_ms: int, zone: ZoneInfo) -> str:
-    """A moment, at the patients' place."""
+    """Format a time in the patients' time zone."""
     return datetime.fromtimestamp(time_ms // 1000, zone).strftime("%Y-%m-%d %H:%M")
 
 
 def span(ms: int) -> str:
-    """How long, in the two units that matter."""
+    """Format a duration using its two largest non-zero units."""
     minutes = max(0, ms) // 60_000
     days, hours, minutes = minutes // 1440, minutes // 60 % 24, minutes % 60
     parts = [(days, "d"), (hours, "h"), (minutes, "min")]
@@ -50,20 +50,22 @@ def span(ms: int) -> str:
 
 
 def why(code: str) -> str:
-    """Why a reading was refused, and what to do."""
+    """Return the cause and remedy for a rejected reading's error code."""
     said = error_value(code, "")
     return f"{said['cause']} {said['remedy']}"
 
 
 def number(value: Value) -> str:
-    """A value without its unit."""
+    """Format a value without its unit."""
     if value.number is None:
-        return {"<": "below its scale", ">": "above its scale"}.get(value.bound, "without a value")
+        return {"<": "below the measurable range", ">": "above the measurable range"}.get(
+            value.bound, "without a value"
+        )
     return f"{value.bound}{value.number}"
 
 
 def measured(reading: Reading) -> str:
-    """What a reading says."""
+    """Format a reading's values, combining systolic and diastolic pressure."""
     values = reading.values
     found = {kind_of(one.kind): one for one in values}
     if SYSTOLIC in found and DIASTOLIC in found:
@@ -79,11 +81,11 @@ def _one(value: Value) -> str:
     return " ".join(f"{name} {number(value)} {shown(value.unit)}".split())
 
 
-# --- answers ----------------------------------------------------------------------------------------------------------
+# --- command results --------------------------------------------------------------------------------------------------
 
 
 def listed(rows: Sequence[Row], count: int, now_ms: int, zone: ZoneInfo) -> Answer:
-    """All patients at a glance."""
+    """Format an overview with one row per device and its patient."""
     value = [
         {
             "patient": None if one.held.person is None else one.held.person.hex(),
@@ -115,10 +117,10 @@ def listed(rows: Sequence[Row], count: int, now_ms: int, zone: ZoneInfo) -> Answ
 
 
 def _remark(row: Row) -> str:
-    told = [f"look at it: {row.waiting}"] if row.waiting else []
-    told += ["stopped: give them another one"] if row.held.revoked_ms is not None else []
+    told = [f"open alerts: {row.waiting}"] if row.waiting else []
+    told += ["revoked: issue a replacement"] if row.held.revoked_ms is not None else []
     told += [f"missing today: {row.missing}"] if row.missing else []
-    told += [f"refused today: {row.refused}"] if row.refused else []
+    told += [f"rejected today: {row.refused}"] if row.refused else []
     return "; ".join(told)
 
 
@@ -129,11 +131,11 @@ def readings(
     refused: Sequence[tuple[str, str, int]],
     zone: ZoneInfo,
 ) -> Answer:
-    """Readings in the order of time, with what is missing between them, and what was refused."""
+    """Format readings in chronological order, with gaps and rejected readings."""
     lines: list[tuple[tuple[int, int, int, int], tuple[str, str, str]]] = []
     for one in kept:
         told = [word for mark, word in _SAID.items() if mark in one.marks]
-        told += [f"came {one.times} times"] if one.times > 1 else []
+        told += [f"received {one.times} times"] if one.times > 1 else []
         told += [f"clock corrected by {one.moved_ms // 1000:+d} s"] if one.moved_ms else []
         told += [] if one.reading.status in ("final", "unknown") else [one.reading.status]
         row = clock(one.moment_ms, zone), measured(one.reading), "; ".join(told)
@@ -177,7 +179,7 @@ def readings(
         "refused": [{"device": device, "why": code, "count": count} for device, code, count in refused],
     }
     rows = [line for _, line in sorted(lines, key=lambda one: one[0])]
-    rows += [("", f"{count} refused", f"{device}: {why(code)}") for device, code, count in refused]
+    rows += [("", f"{count} rejected", f"{device}: {why(code)}") for device, code, count in refused]
     missing = sum(gap.missing for gap in gaps)
     head = f"{title}: {len(kept)} readings" + (f", {missing} missing" if missing else "")
     return Answer(value, table(naming.current().readable(head), ("taken", "reading", ""), rows))
@@ -190,7 +192,10 @@ def looks(
     now_ms: int,
     zone: ZoneInfo,
 ) -> Answer:
-    """What waits, and whose turn it is. Whom it is about that others ask for, they know."""
+    """Format the open alerts and their current responders.
+
+    Alerts from other institutions do not identify the patient.
+    """
     value, rows = [], []
     asked: list[tuple[bytes, bytes | None, str, int, contract.Look | None]] = [
         (one.id, one.person, one.rule, one.last_ms, look) for one, look in zip(waiting, known, strict=True)
@@ -211,17 +216,19 @@ def looks(
                 "answered_by": None if by is None else by.hex(),
             }
         )
-        state = f"{by.hex()} looks at it" if by else f"{turn.hex()} is asked" if turn else "in a moment"
+        state = (
+            f"acknowledged by {by.hex()}" if by else f"waiting for {turn.hex()}" if turn else "being raised"
+        )
         whom = (
             f"ask {found.institution.hex()}" if person is None and found else person.hex() if person else ""
         )
         rows.append((look.hex(), whom, rule, clock(since_ms, zone), span(now_ms - since_ms), state))
-    title = f"{len(rows)} to look at. {NOT_WOKEN}"
-    return Answer(value, table(title, ("look", "patient", "why", "since", "waits for", ""), rows))
+    title = f"{len(rows)} open alerts. {NOT_WOKEN}"
+    return Answer(value, table(title, ("look", "patient", "why", "since", "open for", ""), rows))
 
 
 def answered(meant: Mapping[bytes, Look | None], others: Mapping[bytes, contract.Look]) -> Answer:
-    """At what somebody looks now."""
+    """Format the alerts that the user has just acknowledged."""
     value = [
         {
             "look": look.hex(),
@@ -231,16 +238,16 @@ def answered(meant: Mapping[bytes, Look | None], others: Mapping[bytes, contract
         for look, of in meant.items()
     ]
     told = [
-        f"you look at {of.person.hex()}: {of.rule}"
+        f"acknowledged for {of.person.hex()}: {of.rule}"
         if of is not None
-        else f"you look at {look.hex()}: {others[look].institution.hex()} knows whom it is about"
+        else f"acknowledged {look.hex()}: ask {others[look].institution.hex()} which patient it concerns"
         for look, of in meant.items()
     ]
-    return Answer(value, "\n".join([*told, "`close` it afterwards"]) if told else "nothing waits")
+    return Answer(value, "\n".join([*told, "`close` it afterwards"]) if told else "there are no open alerts")
 
 
 def plans(found: Sequence[Plan], watched: Sequence[tuple[bytes, str]]) -> Answer:
-    """Who is asked when."""
+    """Format the monitoring plans with their rules and escalation order."""
     value = [
         {
             "name": one.name,
@@ -263,12 +270,13 @@ def plans(found: Sequence[Plan], watched: Sequence[tuple[bytes, str]]) -> Answer
         for one in found
     ]
     return Answer(
-        value, table(f"{len(rows)} plans. {NOT_WOKEN}", ("plan", "when", "who is asked", "patients"), rows)
+        value,
+        table(f"{len(rows)} plans. {NOT_WOKEN}", ("plan", "when", "escalation order", "patients"), rows),
     )
 
 
 def gateways(found: Sequence[KnownGateway], now_ms: int, zone: ZoneInfo) -> Answer:
-    """Which gateways are at work."""
+    """Format each gateway's status, last anchored minute and missing minutes."""
     value: list[dict[str, Any]] = []
     rows = []
     for one in found:
@@ -281,7 +289,7 @@ def gateways(found: Sequence[KnownGateway], now_ms: int, zone: ZoneInfo) -> Answ
                 "is_revoked": one.is_revoked,
             }
         )
-        state = "revoked" if one.is_revoked else "at work" if silent_ms < 3 * contract.MINUTE_MS else "silent"
+        state = "revoked" if one.is_revoked else "active" if silent_ms < 3 * contract.MINUTE_MS else "silent"
         last = clock(one.anchored.last * contract.MINUTE_MS, zone)
         rows.append((one.id.hex(), state, last, one.anchored.missing))
     columns = ("gateway", "", "last minute", "minutes missing")
@@ -289,15 +297,15 @@ def gateways(found: Sequence[KnownGateway], now_ms: int, zone: ZoneInfo) -> Answ
 
 
 def taken(tally: Tally, wrong: Sequence[dict[str, Any]], done: Done) -> Answer:
-    """What a gateway did until it ended."""
+    """Summarise what a gateway received, anchored and recorded before it stopped."""
     counted = tally.value
     told = [f"{count} {word}" for word, count in tally.verdicts.items() if word != Verdict.REFUSED]
-    told += [f"{count} refused: {why(code)}" for code, count in tally.refused.items()]
+    told += [f"{count} rejected: {why(code)}" for code, count in tally.refused.items()]
     told += [
         f"{one.get('file', '')} line {one['line']}: {one['error']['detail']}"
         for one in wrong[:WRONG_SHOWN_MAX]
     ]
-    told += [f"and {len(wrong) - WRONG_SHOWN_MAX} lines more"] if len(wrong) > WRONG_SHOWN_MAX else []
+    told += [f"and {len(wrong) - WRONG_SHOWN_MAX} more lines"] if len(wrong) > WRONG_SHOWN_MAX else []
     told += [f"anchored in {done.anchored} roots"] if done.anchored else []
     told += [_done(done)] if _done(done) else []
     days = [
@@ -321,7 +329,7 @@ def taken(tally: Tally, wrong: Sequence[dict[str, Any]], done: Done) -> Answer:
 
 
 def minute(done: Done, tally: Tally) -> str:
-    """What a minute brought, in a line; nothing where that is nothing."""
+    """Summarise one minute of gateway activity and reset the tally. Return an empty string if nothing happened."""
     came = ", ".join(f"{count} {word}" for word, count in tally.verdicts.items() if count)
     tally.verdicts.clear()
     return "; ".join(filter(None, (came, _done(done))))
@@ -329,7 +337,7 @@ def minute(done: Done, tally: Tally) -> str:
 
 def _done(done: Done) -> str:
     kept = [one for one in done.recorded if one.refusal is None]
-    parts = [f"{done.flagged} to look at"] if done.flagged else []
+    parts = [f"{done.flagged} alerts raised"] if done.flagged else []
     parts += [f"{len(kept)} days in the charts"] if kept else []
     parts += [
         f"{one.patient.hex()}, {one.day}: {one.refusal}" for one in done.recorded if one.refusal is not None
@@ -338,7 +346,7 @@ def _done(done: Done) -> str:
 
 
 def proved(found: Proved) -> Answer:
-    """What a proof says."""
+    """Format the result of verifying a proof."""
     first_ms, after_ms = found.first * contract.MINUTE_MS, (found.last + 1) * contract.MINUTE_MS
     value = {
         "entry": to_builtins(found.entry),
@@ -354,10 +362,10 @@ def proved(found: Proved) -> Answer:
         taken_at = (
             "at an unknown time" if reading.taken_ms is None else f"at {when(reading.taken_ms)} by its clock"
         )
-        told = f"{printed(reading.device[0])} took {taken_at}: {measured(reading)}"
+        told = f"{printed(reading.device[0])} measured {taken_at}: {measured(reading)}"
     lines = [
         f"Proved: {told}.",
-        f"Gateway {found.gateway.hex()} took it in between {when(first_ms)} and {when(after_ms)}.",
+        f"Gateway {found.gateway.hex()} received it between {when(first_ms)} and {when(after_ms)}.",
         f"It has not been changed since {when(found.fixed_ms)} at the latest.",
     ]
     return Answer(value, Whole("\n".join(lines)))

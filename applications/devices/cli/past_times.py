@@ -1,5 +1,6 @@
-"""Times that have passed, as a nurse types them: `9:15` is this morning, `2h` is two hours ago, and `2026-03-02`, or
-`2.3.2026 9:15`, is what the clock on the patients' wall showed then.
+"""Parse past times as a nurse would type them.
+
+`9:15` is today and `2h` is two hours ago. `2026-03-02` and `2.3.2026 9:15` are in the patients' time zone.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ from consilium.formats import day_of, typed_dates
 from consilium.ledger.api import Refused
 
 AHEAD_MS: Final = 60_000
-"""So far a clock that somebody read may be ahead."""
+"""How far in the future a typed time may be, to allow for clock skew."""
 HELP: Final = "2026-03-02, '2026-03-02 9:15', 9:15 for today, or 2h for two hours ago."
 
 _DURATION: Final = re.compile(r"[0-9]+[a-z]")
 
 
 class Past(NamedTuple):
-    """See the module. What was typed means a moment once it is known where the patients are, and what time it is."""
+    """A parsed time that is resolved later, when the current time and the patients' time zone are known."""
 
     typed: str
     ago_ms: int | None = None
@@ -29,21 +30,21 @@ class Past(NamedTuple):
     clock: time = time()
 
     def ms(self, now_ms: int, zone: tzinfo) -> int:
-        """In milliseconds since 1970. Raises Refused `cli.bad_value` where that is still to come."""
+        """Resolve to Unix milliseconds. Raises `cli.bad_value` if the time is in the future."""
         found_ms = self.moment_ms(now_ms, zone)
         if found_ms > now_ms + AHEAD_MS:
-            raise Refused("cli.bad_value", f"{self.typed!r} is still to come: give a time that has passed")
+            raise Refused("cli.bad_value", f"{self.typed!r} is in the future: give a time that has passed")
         return found_ms
 
     def moment_ms(self, now_ms: int, zone: tzinfo) -> int:
-        """The same, whether or not it has come: a file may be from a computer with another clock."""
+        """Resolve to Unix milliseconds, allowing future times because a file may come from another computer's clock."""
         if self.ago_ms is not None:
             return max(0, now_ms - self.ago_ms)
         return at(datetime.combine(self.day or day_of(now_ms, zone), self.clock), zone)
 
 
 def past(text: str) -> Past:
-    """What somebody typed. Raises Refused `cli.bad_value`."""
+    """Parse a typed time. Raises `cli.bad_value` if it is invalid."""
     typed = " ".join(text.split())
     if _DURATION.fullmatch(typed):
         return Past(typed, ago_ms=duration(typed))
@@ -57,5 +58,5 @@ def past(text: str) -> Past:
         if read.day:
             at(datetime.combine(read.day, time()), UTC)
     except ValueError:
-        raise Refused("cli.bad_value", f"{text[:40]!r} is no time: give {HELP}") from None
+        raise Refused("cli.bad_value", f"{text[:40]!r} is not a time: give {HELP}") from None
     return read

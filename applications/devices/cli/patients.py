@@ -1,4 +1,4 @@
-"""`consilium devices list`, `readings`, `bind`, `release`, `stop`, and the pictures: patients and their devices."""
+"""The `consilium devices` commands that assign devices to patients and list or plot their readings."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ app = group()
 
 PatientOption = Annotated[bytes | None, variant(options.Patient)]
 SinceOption = Annotated[
-    Past | None, option("--since TIME", f"Since when: {past_times}", parser=past, show_default="now")
+    Past | None, option("--since TIME", f"The start time: {past_times}", parser=past, show_default="now")
 ]
 
 
@@ -51,14 +51,19 @@ async def list_(
     chosen: Node,
     silent: Annotated[
         int,
-        option("--silent TIME", "Only those silent for so long: 24h.", parser=duration, show_default=False),
+        option(
+            "--silent TIME",
+            "Show only devices that have been silent for this long, such as 24h.",
+            parser=duration,
+            show_default=False,
+        ),
     ] = 0,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """List all patients with a device: who is silent since when, what was measured last, and what is missing today.
+    """List all patients with a device, with the time since contact, the last reading and today's gaps.
 
-    Those stand first at whom somebody has to look, and then those that have been silent for longest.
+    Patients with open alerts come first, followed by those whose device has been silent longest.
     """
     async with opened(session, chosen, book) as known:
         now_ms = session.clock_ms
@@ -80,16 +85,16 @@ async def readings_(
     session: Session,
     chosen: Node,
     device: Annotated[
-        str | None, argument("[DEVICE]", "Its serial number.", show_default="all of the patient's")
+        str | None, argument("[DEVICE]", "Its serial number.", show_default="all of the patient's devices")
     ] = None,
     patient: PatientOption = None,
     since: SinceOption = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """List the readings of a patient or a device, with what is missing, late, repeated or corrected.
+    """List the readings of a patient or device, marking missing, late, duplicate and corrected ones.
 
-    Without `--since` those of the last two days.
+    Without `--since`, it lists the last two days.
     """
 
     def look(file: Any, since_ms: int) -> tuple[str, list[Kept], list[Any], list[tuple[str, str, int]]]:
@@ -145,17 +150,20 @@ async def bind(
     patient: options.Patient,
     since: SinceOption = None,
     cleared: Annotated[
-        bool, option("--cleared", "Its memory was emptied, so nothing of another patient can come from it.")
+        bool,
+        option(
+            "--cleared", "The device's memory was cleared, so it holds no readings of a previous patient."
+        ),
     ] = False,
     sensitivity: Annotated[
-        str, option("--class CLASS", "Of which class its readings are, as records of this patient.")
+        str, option("--class CLASS", "The sensitivity category under which its readings are recorded.")
     ] = classes.NAMES[classes.GENERAL],
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Give a device to a patient. What it measures from then on goes into the patient's chart, and nobody else's.
+    """Assign a device to a patient, so that its readings go into that patient's chart.
 
-    What had come since then already is taken up.
+    Readings that were taken after the start time and have already arrived are included.
     """
     code = next((code for code, name in classes.NAMES.items() if name == sensitivity), None)
     if code is None:
@@ -185,19 +193,20 @@ async def bind(
         taken = await known.book.take_up(number)
         unfounded = await lacks_reason(session, known.owner.who, patient)
         since_ = output.clock(binding.since_ms, known.zone)
-    said = f"{device} is {patient.hex()}'s since {since_}."
-    said += f" {taken} readings that had come already count." if taken else ""
-    said += f" It is new here, and not the same as {', '.join(near)}." if near else ""
+    said = f"{device} is assigned to {patient.hex()} since {since_}."
+    said += f" {taken} readings that had already arrived are included." if taken else ""
+    said += f" It is a new device, distinct from {', '.join(near)}." if near else ""
     if was_others and not cleared:
         said += (
-            " Somebody else had it before: what it sends without a time counts for nobody until you empty its memory, "
-            "and say so: bind it again with --cleared."
+            " Another patient had this device before. Readings without a time are rejected until you clear "
+            "its memory and bind it again with --cleared."
         )
     if unfounded:
         said += (
-            " This institution has no reason on the ledger to record for this patient: readers see the days as not "
-            f"confirmed until the patient confirms them. `consilium records order --patient {patient.hex()} --author "
-            f"{known.owner.who.hex()}`, signed by the patient, gives one."
+            " The ledger shows no basis for this institution to write records for this patient, so the "
+            "daily records appear as unconfirmed until the patient confirms them. To provide one, the "
+            f"patient can sign `consilium records order --patient {patient.hex()} --author "
+            f"{known.owner.who.hex()}`."
         )
     value = {"device": device, "patient": patient.hex(), "since_ms": binding.since_ms}
     return Answer({**value, "taken_up": taken, "has_reason": not unfounded}, said)
@@ -210,12 +219,13 @@ async def release(
     chosen: Node,
     device: DeviceArgument,
     at: Annotated[
-        Past | None, option("--at TIME", f"When it came back: {past_times}", parser=past, show_default="now")
+        Past | None,
+        option("--at TIME", f"When it was returned: {past_times}", parser=past, show_default="now"),
     ] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Take a device back. What it measured until then stays its patient's, also where it arrives later."""
+    """End a device's assignment. Earlier readings still belong to the patient, even if they arrive later."""
     now_ms = session.clock_ms
     async with opened(session, chosen, book) as known:
         until_ms = now_ms if at is None else at.ms(now_ms, known.zone)
@@ -229,15 +239,14 @@ async def release(
     value = {"device": device, "patient": was.person.hex(), "until_ms": until_ms}
     return Answer(
         value,
-        f"{device} was {was.person.hex()}'s until {until}. Empty its memory before the next one gets it.",
+        f"{device} was assigned to {was.person.hex()} until {until}. Clear its memory before you reassign it.",
     )
 
 
 @app.command("stop", epilog=example("consilium devices stop 4711 --node demo/node-0"))
 @signed(by=anybody)
 async def stop(session: Session, chosen: Node, device: DeviceArgument, *, book: BookOption = None) -> Answer:
-    """Say that a device is stolen, lost or broken: what it sends from now on counts for nothing, until it is bound
-    anew."""
+    """Report a device as stolen, lost or broken. Its readings are rejected until it is assigned again."""
     now_ms = session.clock_ms
 
     def write(file: Any) -> str:
@@ -248,5 +257,5 @@ async def stop(session: Session, chosen: Node, device: DeviceArgument, *, book: 
     async with opened(session, chosen, book) as known:
         device = await known.book.change(write, of_devices=True)
     return Answer(
-        {"device": device, "stopped_ms": now_ms}, f"{device} is stopped: what it sends counts for nothing"
+        {"device": device, "stopped_ms": now_ms}, f"{device} is stopped: its readings will be rejected"
     )

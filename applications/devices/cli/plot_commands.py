@@ -1,4 +1,4 @@
-"""`consilium devices plot` and `plot-file`: readings as a picture and in words, a patient's or those of a file."""
+"""`consilium devices plot` and `plot-file`: plot and describe the readings of a patient or a file."""
 
 from __future__ import annotations
 
@@ -37,25 +37,30 @@ from consilium.ledger.api import Refused
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 HOURS_ALONE_MS: Final = 6 * HOUR_MS
-"""Readings of less time are drawn without the rest of their day."""
+"""Readings that span less than this are plotted without the rest of their day."""
 
 _TARGET: Final = re.compile(r"([0-9]{1,4}(?:\.[0-9])?) ?- ?([0-9]{1,4}(?:\.[0-9])?)")
 
-OutOption = Annotated[Path, variant(options.OutFile, "Where the picture goes: .png, or .svg for a page.")]
+OutOption = Annotated[Path, variant(options.OutFile, "The image file: .png, or .svg for a web page.")]
 WhatOption = Annotated[
-    str, option("--what WHAT", "Such as glucose, pressure, pulse.", show_default="what was measured most")
+    str,
+    option(
+        "--what WHAT",
+        "The measurement to plot, such as glucose, pressure or pulse.",
+        show_default="the most frequent measurement",
+    ),
 ]
-SinceOption = Annotated[Past | None, option("--since TIME", f"From when on: {past_times}", parser=past)]
+SinceOption = Annotated[Past | None, option("--since TIME", f"The start time: {past_times}", parser=past)]
 DaysOption = Annotated[int | None, option("--days DAYS", "How many days.", min=1, max=3_660)]
 TargetOption = Annotated[
     str,
     option(
         "--target LOW-HIGH",
-        "The range in which readings should lie.",
+        "The target range.",
         show_default="70-180 mg/dL for glucose",
     ),
 ]
-DarkOption = Annotated[bool, option("--dark", "For dark pages.")]
+DarkOption = Annotated[bool, option("--dark", "Use colours for a dark background.")]
 
 
 @signed(by=anybody)
@@ -72,12 +77,12 @@ async def plot(
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Draw a patient's readings: gaps stay gaps, and what was late or corrected is marked. Without a time, today's."""
+    """Plot a patient's readings, marking gaps and late or corrected readings. Defaults to today."""
     form, wanted = _form(out), _target(target)
     async with opened(session, chosen, book) as known:
         now_ms, zone = session.clock_ms, known.zone
         first_ms, end_ms = _bounds(now_ms if since is None else since.ms(now_ms, zone), days_ or 1, zone)
-        until_ms = min(end_ms, max(now_ms, first_ms + 1))  # nobody has measured tomorrow yet
+        until_ms = min(end_ms, max(now_ms, first_ms + 1))  # do not show the future as a gap
 
         def look(file: Any) -> tuple[list[Kept], list[days.Gap]]:
             found = days.readings(file, assignments.known_person(file, patient), first_ms, until_ms)
@@ -97,11 +102,14 @@ def plot_file(
     days_: DaysOption = None,
     target: TargetOption = "",
     zone: Annotated[
-        str, option("--zone ZONE", "Where the patient is: Europe/Berlin.", show_default="this computer's")
+        str,
+        option(
+            "--zone ZONE", "The patient's time zone, such as Europe/Berlin.", show_default="this computer's"
+        ),
     ] = "",
     dark: DarkOption = False,
 ) -> Answer:
-    """Draw the readings of a file, without a node: gaps stay gaps. Without a time, all of them."""
+    """Plot the readings in a file and mark the gaps. Needs no node, and defaults to the whole file."""
     form, wanted, place = _form(out), _target(target), _zone(zone or zone_here())
     kept = _as_kept(read(read_given(file, FILE_BYTES_MAX), place).readings)
     if not kept:
@@ -113,15 +121,15 @@ def plot_file(
     return _written(drawn, what, out, partial(plots.draw, form=form, dark=dark))
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _written(drawn: Mapping[str, Plot], what: str, out: Path, draw: Callable[[Plot], bytes]) -> Answer:
-    """Draw the one that is meant, and say the same in words."""
+    """Write the selected plot to a file and return its text description."""
     if not drawn:
-        raise Refused("cli.bad_value", "no readings in this time")
+        raise Refused("cli.bad_value", "there are no readings in this period")
     if what and what not in drawn:
-        raise Refused("cli.bad_value", f"--what {what[:40]}: there is {', '.join(drawn)}")
+        raise Refused("cli.bad_value", f"--what {what[:40]}: choose one of {', '.join(drawn)}")
     name = what or max(drawn, key=lambda one: max(series.readings for series in drawn[one].series))
     write_new(out, draw(drawn[name]))
     said = described(drawn[name])
@@ -156,13 +164,13 @@ def _zone(name: str) -> ZoneInfo:
 
 
 def _bounds(since_ms: int, count: int, zone: ZoneInfo) -> tuple[int, int]:
-    """When the first of some days begins, and the last one ends."""
+    """Return the start and end of `count` whole days, beginning with the day of `since_ms`."""
     first = datetime.combine(day_of(since_ms, zone), time())
     return at(first, zone), at(first + timedelta(days=count), zone)
 
 
 def _span(kept: Sequence[Kept], since_ms: int | None, count: int | None, zone: ZoneInfo) -> tuple[int, int]:
-    """The days of a file's readings, from some time on; or the minutes of those that a sensor took in a row."""
+    """Return the period to plot: whole days, or the exact span of a short continuous recording."""
     first_ms = min(one.moment_ms for one in kept)
     last_ms = max(one.moment_ms for one in kept)
     if since_ms is count is None and 0 < last_ms - first_ms < HOURS_ALONE_MS:
@@ -172,7 +180,7 @@ def _span(kept: Sequence[Kept], since_ms: int | None, count: int | None, zone: Z
 
 
 def _as_kept(readings: Sequence[Reading]) -> list[Kept]:
-    """Readings of a file as a book would have them."""
+    """Convert a file's readings to the local database's form, skipping those without a time."""
     timed = [(one.moment_ms, one) for one in readings]
     return [
         Kept(0, 0, number, ms, Mark(0), 0, 1, one) for number, (ms, one) in enumerate(timed) if ms is not None

@@ -1,4 +1,4 @@
-"""What is drawn of some series, and the same in words, for who does not see the picture."""
+"""Define the content of a plot, and describe it in text for readers who cannot see the image."""
 
 from __future__ import annotations
 
@@ -22,20 +22,23 @@ from consilium.applications.devices.model.units import shown
 from consilium.formats import day_of
 
 DETAILED_MS: Final = 3 * DAY_MS
-"""Up to so much time each reading is drawn, beyond that each day."""
+"""Periods up to this length show individual readings. Longer periods show daily summaries."""
 PART_OF_DAY_MS: Final = 20 * HOUR_MS
-"""Less is told by the clock too."""
+"""Periods shorter than this are described with clock times as well as dates."""
 GAPS_TOLD_MAX: Final = 5
 
 
 Target = tuple[Decimal, Decimal]
-"""The lowest and the highest number that a reading should have."""
+"""The lower and upper limits of a target range."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plot:
-    """Series in one unit over a time (the end excluded). `missing` are times within which readings are known to be
-    missing, beside those that the series show themselves. `late` and `corrected` are when such readings were taken."""
+    """Series in one unit over a period that excludes its end.
+
+    `missing` lists known gaps in addition to those that the series show. `late` and `corrected` are the measurement
+    times of late and time-corrected readings.
+    """
 
     series: Sequence[Series]
     since_ms: int
@@ -48,17 +51,17 @@ class Plot:
 
     @property
     def by_day(self) -> bool:
-        """Whether days are drawn, and not single readings."""
+        """Whether the plot shows daily summaries instead of individual readings."""
         return self.until_ms - self.since_ms > DETAILED_MS
 
     @property
     def unit(self) -> str:
-        """As people read it."""
+        """The unit in its display form."""
         return shown(self.series[0].unit) if self.series else ""
 
     @property
     def title(self) -> str:
-        """What is drawn, and in which unit."""
+        """The name of the measurement and its unit."""
         titles = [one.kind.title for one in self.series if one.kind]
         together = "Blood pressure" if len(titles) > 1 and all("pressure" in one for one in titles) else ""
         said = together or " and ".join(titles) or "Readings"
@@ -66,7 +69,7 @@ class Plot:
 
     @property
     def when(self) -> str:
-        """The day or the days, and the place whose clock counts."""
+        """The plotted dates and their time zone, as text."""
         first, last = day_of(self.since_ms, self.zone), day_of(self.until_ms - 1, self.zone)
         days = _day(first) if first == last else f"{_day(first)} to {_day(last)}"
         if self.until_ms - self.since_ms < PART_OF_DAY_MS:
@@ -74,8 +77,7 @@ class Plot:
         return f"{days} ({self.zone})"
 
     def gaps(self) -> list[tuple[int, int]]:
-        """Where nothing was measured by any of the series: between readings, before the first and after the last. Where
-        days are drawn, less than a day is none."""
+        """Return the known gaps and the periods in which no series has readings. Daily plots omit gaps under a day."""
         found = [set(self.gaps_of(one)) for one in self.series if one.readings]
         shared = set.intersection(*found) if found else {(self.since_ms, self.until_ms)}
         least = DAY_MS if self.by_day else 0
@@ -84,7 +86,7 @@ class Plot:
         ]
 
     def gaps_of(self, one: Series) -> list[tuple[int, int]]:
-        """The gaps of one series."""
+        """Return the gaps of one series, including those at the start and end of the period."""
         times = sorted((*one.times_ms, *one.off_low, *one.off_high))
         limit = GAP_INTERVALS * interval_ms(one)
         edges = [(self.since_ms, times[0]), (times[-1], self.until_ms)] if times and limit else []
@@ -92,24 +94,24 @@ class Plot:
 
 
 def described(plot: Plot) -> str:
-    """The plot in sentences."""
+    """Describe the plot in sentences."""
     return " ".join(_sentences(plot))
 
 
 def clock(time_ms: int, zone: tzinfo) -> str:
-    """The time of the day at a place."""
+    """Format the time of day in a time zone."""
     return f"{_at(time_ms, zone):%H:%M}"
 
 
 def length(span_ms: int) -> str:
-    """How long something took, in two units at most."""
+    """Format a duration in at most two units."""
     minutes = round(span_ms / 60_000)
     days, hours, minutes = minutes // 1440, minutes % 1440 // 60, minutes % 60
     parts = [f"{days} d"] * bool(days) + [f"{hours} h"] * bool(hours) + [f"{minutes} min"] * bool(minutes)
     return " ".join(parts[:2]) or "less than a minute"
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _sentences(plot: Plot) -> Iterator[str]:
@@ -159,7 +161,7 @@ def _many(count: int, what: str = "reading") -> str:
 
 
 def _plain(number: Decimal) -> str:
-    """Without zeros at the end."""
+    """Format a number without trailing zeros."""
     return f"{number.normalize():f}" if number else "0"
 
 
@@ -172,16 +174,16 @@ def _day(day: date) -> str:
 
 
 def _moment(time_ms: int, plot: Plot) -> str:
-    """As much of a time as the plot does not say anyway."""
+    """Format a time, omitting the parts that the plot's period makes obvious."""
     said = clock(time_ms, plot.zone)
-    if plot.until_ms - plot.since_ms <= 26 * HOUR_MS:  # a day may have 25
+    if plot.until_ms - plot.since_ms <= 26 * HOUR_MS:  # a day has 25 hours when daylight saving time ends
         return said
     day = day_of(time_ms, plot.zone)
     return f"{day.day} {day:%B}" if plot.by_day else f"{day.day} {day:%B}, {said}"
 
 
 def _merged(spans: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Spans that overlap, as one."""
+    """Merge overlapping time spans."""
     found: list[tuple[int, int]] = []
     for since, until in sorted(spans):
         if found and since <= found[-1][1]:

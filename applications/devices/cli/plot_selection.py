@@ -1,4 +1,4 @@
-"""Which pictures a patient's readings make: one for each thing that was measured, both blood pressures together."""
+"""Group a patient's readings into plots: one per measurement, with systolic and diastolic pressure together."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consilium.applications.devices.store.days import Gap, Kept, Mark
 
 TOGETHER: Final = (measurements.SYSTOLIC, measurements.DIASTOLIC)
 TARGETS: Final[dict[Kind, Target]] = {measurements.GLUCOSE: (Decimal(70), Decimal(180))}
-"""Where readings should lie, for whoever was told nothing else. Source: the consensus on time in range of 2019."""
+"""Default target ranges. Source: the 2019 consensus on time in range."""
 
 
 def plots(
@@ -28,7 +28,7 @@ def plots(
     zone: tzinfo,
     target: Target | None = None,
 ) -> Iterator[tuple[str, Plot]]:
-    """Each with the name of what it shows, by the corrected times of the readings. `target` is the patient's own."""
+    """Yield a name and a plot for each measurement, using corrected times. `target` overrides the default range."""
     counted = [one for one in kept if one.counts]
     for group in (TOGETHER, *((one,) for one in measurements.KINDS if one not in TOGETHER)):
         own = [one for one in counted if any(kind_of(value.kind) in group for value in one.reading.values)]
@@ -53,7 +53,7 @@ def plots(
 
 
 def _in_unit(kind: Kind, unit: str) -> Target | None:
-    """The usual range of a kind, in a unit of it."""
+    """Return a measurement's default target range in the given unit."""
     if kind not in TARGETS:
         return None
     low, high = (kind.scale.told(one, kind.scale.usual, unit) for one in TARGETS[kind])

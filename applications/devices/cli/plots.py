@@ -1,11 +1,10 @@
-"""Readings as a picture: PNG for people and files, SVG for pages.
+"""Render readings as a PNG or SVG chart.
 
-A line ends where readings are missing, and begins again behind the gap, which is hatched. Beyond a few days each day is
-a bar from its lowest to its highest reading, with a line through the means. Nothing is told by colour alone: the range
-to be in has its numbers, a second series its own marker and name, and what came late or was corrected stands in a row
-of its own below.
+The line breaks at each gap, which is hatched. For periods longer than a few days, each day is a bar from its
+minimum to its maximum, with a line through the means. No information depends on colour alone: the target range is
+labelled, each series has its own marker and name, and late and corrected readings have their own rows.
 
-matplotlib draws. It is an optional extra, loaded when somebody asks for a picture.
+matplotlib is an optional extra and is imported only when a plot is requested.
 """
 
 from __future__ import annotations
@@ -31,34 +30,34 @@ from consilium.formats import day_of
 INCHES: Final = (9.0, 4.4)
 DOTS_PER_INCH: Final = 160
 POINTS_DRAWN_MAX: Final = 3_000
-"""No screen shows more: of more, the lowest and the highest neighbours are drawn."""
+"""Longer series are downsampled to the minimum and maximum of neighbouring points."""
 DOTS_MAX: Final = 60
-"""Up to so many readings each has a dot."""
+"""The maximum number of readings that get individual markers."""
 NAMED_GAP_SHARE: Final = 0.1
-"""Of the width: a wider gap says what it is."""
+"""Gaps wider than this fraction of the plot get a label."""
 TICKS_MAX: Final = 8
 MONTHLY_MS: Final = 70 * 24 * HOUR_MS
-"""Of a longer time the months are named."""
+"""Periods longer than this have month labels."""
 STEPS: Final = {
     1: (1, 2, 5, 10, 15, 30),
     60: (1, 2, 5, 10, 15, 30),
     3_600: (1, 2, 3, 6, 12),
     86_400: (1, 2, 4, 7, 14),
 }
-"""Between two times on the axis: so many seconds, minutes, hours or days."""
+"""The allowed tick intervals, as multiples of a second, minute, hour or day."""
 LEFT: Final = 0.075
 RIGHT: Final = 0.89
 TOP: Final = 0.83
 BOTTOM: Final = 0.1
 LINE: Final = 0.07
-"""The height of a line of text, as a part of the drawing."""
+"""The height of a line of text, as a fraction of the axes."""
 LANE: Final = 0.05
-"""The height of a row of marks below, as a part of the picture."""
+"""The height of a marker row below the axes, as a fraction of the figure."""
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """Colours, by what they are for."""
+    """The colours of a plot, by role."""
 
     page: str
     ink: str
@@ -77,11 +76,11 @@ DARK: Final = Look(
 )
 MARKERS: Final = ("o", "s", "^")
 DASHES: Final = ("-", (0, (6, 1.5)), (0, (1.5, 1.2)))
-"""Series are told apart by these as well as by colour."""
+"""Dash patterns, so that series can be distinguished without colour."""
 
 
 def draw(plot: Plot, form: Literal["png", "svg"] = "png", *, dark: bool = False) -> bytes:
-    """The picture, with its description in it. Raises Refused `devices.no_plots` where matplotlib is not installed."""
+    """Render the plot with its text description embedded. Raises `devices.no_plots` without matplotlib."""
     try:
         import matplotlib
         from matplotlib.figure import Figure
@@ -112,17 +111,17 @@ def draw(plot: Plot, form: Literal["png", "svg"] = "png", *, dark: bool = False)
 
 
 class _Drawing:
-    """The readings themselves."""
+    """Draws the series, target range and gaps on the main axes."""
 
     def __init__(self, plot: Plot, look: Look, axes: Any) -> None:
         self.plot = plot
         self.look = look
         self.axes = axes
         self.labels: list[tuple[float, str, str]] = []
-        """Beside the drawing: at which level, the text, its colour."""
+        """The labels to the right of the axes: y value, text and colour."""
 
     def draw(self) -> None:
-        """All of it."""
+        """Draw every element of the main axes."""
         self.axes.set_xlim(_time(self.plot.since_ms), _time(self.plot.until_ms))
         self._target()
         for place, one in enumerate(self.plot.series):
@@ -169,7 +168,7 @@ class _Drawing:
             self.labels.append((float(drawn.numbers[-1]), _short(one.kind), colour))
 
     def _scale(self) -> None:
-        """What lies beyond a device's scale stands at the edge, as an arrow."""
+        """Set the y axis, and draw readings outside the device's range as arrows at the edge."""
         self.axes.margins(y=0.08)
         self.axes.autoscale_view(scalex=False)
         low, high = self.axes.get_ylim()
@@ -206,7 +205,7 @@ class _Drawing:
                 )
 
     def _write_labels(self) -> None:
-        """To the right of the drawing, each as near to its level as the others let it."""
+        """Place each label to the right of the axes, as close to its y value as possible without overlap."""
         low, high = self.axes.get_ylim()
         floor = 0.0
         for level, text, colour in sorted(self.labels):
@@ -230,7 +229,7 @@ def _short(kind: Kind) -> str:
 
 
 def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, look: Look) -> None:
-    """A row of marks below the drawing."""
+    """Draw a row of markers below the main axes."""
     axes.set_facecolor(look.page)
     axes.vlines([_time(time_ms) for time_ms in times_ms], 0.25, 0.75, color=look.ink, lw=1.2)
     axes.set_ylim(0, 1)
@@ -241,7 +240,7 @@ def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, look: Look)
 
 
 def _time_axis(every: Sequence[Any], plot: Plot, look: Look) -> None:
-    """Times where the patient is, on the lowest axis alone."""
+    """Label the lowest axis with the patient's local times."""
     ticks = _ticks(plot)
     for axes in every:
         axes.tick_params(axis="x", length=0, labelbottom=axes is every[-1], labelcolor=look.soft, pad=9)
@@ -249,7 +248,7 @@ def _time_axis(every: Sequence[Any], plot: Plot, look: Look) -> None:
 
 
 def _ticks(plot: Plot) -> list[tuple[datetime, str]]:
-    """Moments with a text: round ones of the clock or the calendar, as many as have room."""
+    """Return labelled ticks at round times or dates, as many as fit."""
     first, last = (_time(one).astimezone(plot.zone) for one in (plot.since_ms, plot.until_ms))
     midnight = datetime(first.year, first.month, first.day)
     length_ms = plot.until_ms - plot.since_ms
@@ -268,7 +267,7 @@ def _ticks(plot: Plot) -> list[tuple[datetime, str]]:
 
 
 def _said(moment: datetime, length_ms: int) -> str:
-    """As much of a moment as the plot does not say anyway."""
+    """Format a tick label with the precision that suits the plot's length."""
     if length_ms <= 26 * HOUR_MS or moment.hour or moment.minute:
         return f"{moment:%H:%M:%S}" if moment.second or length_ms < HOUR_MS // 6 else f"{moment:%H:%M}"
     if length_ms > MONTHLY_MS:
@@ -281,7 +280,7 @@ def _time(time_ms: float) -> datetime:
 
 
 def _days(one: Series, zone: tzinfo) -> tuple[Series, list[tuple[float, float]]]:
-    """The mean of each day at its noon, and its lowest and highest reading."""
+    """Return the daily means, placed at noon, and each day's minimum and maximum."""
     found = []
     pairs = zip(one.times_ms, one.numbers, strict=True)
     for day, readings in groupby(pairs, key=lambda pair: day_of(pair[0], zone)):
@@ -297,7 +296,7 @@ def _days(one: Series, zone: tzinfo) -> tuple[Series, list[tuple[float, float]]]
 
 
 def _unbroken(one: Series, missing: Sequence[tuple[int, int]]) -> Iterator[list[tuple[int, float]]]:
-    """The parts of a series between its gaps, with no more points than can be seen."""
+    """Split a series at its gaps and downsample each segment."""
     part: list[tuple[int, float]] = []
     waiting = deque(sorted(missing))
     for time_ms, number in zip(one.times_ms, one.numbers, strict=True):
@@ -313,7 +312,7 @@ def _unbroken(one: Series, missing: Sequence[tuple[int, int]]) -> Iterator[list[
 
 
 def _fewer(part: list[tuple[int, float]]) -> list[tuple[int, float]]:
-    """Of many neighbours the lowest and the highest, in their order."""
+    """Downsample by keeping the minimum and maximum of each group of points, in time order."""
     width = 2 * -(-len(part) // POINTS_DRAWN_MAX)
     if width <= 2:
         return part
@@ -325,7 +324,7 @@ def _fewer(part: list[tuple[int, float]]) -> list[tuple[int, float]]:
 
 
 def _accessible(raw: bytes, title: str, words: str) -> bytes:
-    """With a title and a description for programs that read pages aloud."""
+    """Add a title and description to an SVG for screen readers."""
     head, opening, rest = raw.partition(b"<svg ")
     attributes, _, content = rest.partition(b">")
     said = f"<title>{escape(title)}</title><desc>{escape(words)}</desc>".encode()

@@ -1,11 +1,11 @@
-"""Readings, devices and clocks of FHIR R4, and of HL7's guide for personal health devices (PHD).
+"""Read readings, devices and clock comparisons from FHIR R4, including HL7's Personal Health Device (PHD) guide.
 
-Each Observation with a number is a reading; one with several components is one reading with several numbers. What says
-no number is a remark. A gateway that follows the guide has corrected the times of readings before it sends them: the
-clock note beside them is the proof, and moves them no further.
+An Observation with a numeric value is a reading, and one with several components is a single reading with several
+values. Non-numeric content becomes a remark. A PHD gateway corrects the times before it sends readings, so the
+accompanying clock comparison is evidence and is not applied again.
 
-Sources: FHIR R4 observation.html, device.html, devicemetric.html, deviceusestatement.html, datatypes.html#SampledData;
-HL7 PHD, "Coincident Time Stamp" and "Base Observation Profile".
+Sources: FHIR R4 observation.html, device.html, devicemetric.html, deviceusestatement.html,
+datatypes.html#SampledData; HL7 PHD, "Coincident Time Stamp" and "Base Observation Profile".
 """
 
 from __future__ import annotations
@@ -33,13 +33,15 @@ from consilium.formats import Document, Found, Member
 
 KNOWN: Final = ("Observation", "Device", "DeviceMetric", "DeviceUseStatement")
 GATEWAY: Final = f"{IEEE}|531981"
-"""The type of a device that hosts applications, as the guide calls a gateway."""
+"""The device type that the PHD guide uses for a gateway (an application hosting device)."""
 
 
 def read_fhir(raw: bytes, zone: tzinfo) -> Contents:
-    """All that a file has of devices. `zone` is the patient's, for what was taken on a day.
+    """Read all device data from a FHIR file. `zone` is the patient's time zone, used for dates without a time.
 
-    Raises Refused `devices.bad_document`, `devices.bad_member`, `devices.wrong_unit`, `devices.too_many`, `bundle.*`.
+    Raises:
+        Refused: `devices.bad_document`, `devices.bad_member`, `devices.wrong_unit`, `devices.too_many` or
+            `bundle.*`.
     """
     document = Document(raw, BAD_DOCUMENT)
     document.require(*KNOWN)
@@ -109,7 +111,7 @@ def _metric(document: Document, found: Found, zone: tzinfo) -> Metric:
 
 
 def _time(said: Member, zone: tzinfo) -> tuple[int | None, int | None]:
-    """From when until when; nothing where nobody says it."""
+    """Return the start and end of a FHIR time, or two Nones if it is absent."""
     if not said:
         return None, None
     try:

@@ -1,7 +1,7 @@
-"""Readings and devices in FHIR R4, for other systems: valid, and read again as the same.
+"""Export readings and devices as valid FHIR R4 that round-trips through the FHIR reader.
 
-A time that nobody is certain of is left out, and what a meter could not measure has no number, but the mark for less or
-more than its scale.
+An uncertain time is omitted. A value outside the device's range has no number, only a below-range or above-range
+flag.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ BLOOD_PRESSURE: Final = (f"{LOINC}|85354-9", f"{IEEE}|150020")
 
 
 def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
-    """An Observation; its times are told in `zone`."""
+    """Serialise a reading as a FHIR Observation, with times in `zone`."""
     values = reading.values
     found = [kind_of(one.kind) for one in values]
     parts = [_component(one) for one in values]
@@ -76,7 +76,10 @@ def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
 
 
 def write_device(device: Device) -> bytes:
-    """A Device. Of a reading's device its names alone are known: `Device(names=reading.device)`."""
+    """Serialise a FHIR Device.
+
+    For a reading's device, only the names are known: pass `Device(names=reading.device)`.
+    """
     return _written(
         {
             "resourceType": "Device",
@@ -89,7 +92,7 @@ def write_device(device: Device) -> bytes:
     )
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _written(resource: Json) -> bytes:
@@ -97,7 +100,7 @@ def _written(resource: Json) -> bytes:
 
 
 def _time(reading: Reading, zone: tzinfo) -> Json:
-    """When it was taken; nothing where the device had lost its clock."""
+    """Build the `effective[x]` element, or nothing if the device's clock was unknown."""
     if reading.taken_ms is None or not reading.clock_known:
         return {}
     start = written(reading.taken_ms, zone)
@@ -107,11 +110,11 @@ def _time(reading: Reading, zone: tzinfo) -> Json:
 
 
 def _component(value: Value) -> Json:
-    """What was measured, and the number or why there is none."""
+    """Build the code and the value of a measurement, or the reason why the value is absent."""
     kind = kind_of(value.kind)
     names = value.kind
     if kind is not None and not any(one.startswith(LOINC) for one in names):
-        names = (*kind.names(value.unit), *names)  # what others look for
+        names = (*kind.names(value.unit), *names)  # other systems search by LOINC code
     found: Json = {"code": concept(names)}
     if value.number is None:
         found["dataAbsentReason"] = coded(f"{HL7}data-absent-reason", "unknown")

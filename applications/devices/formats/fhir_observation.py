@@ -1,4 +1,4 @@
-"""One Observation: whose it is, when it was taken and by which clock, and its readings."""
+"""Extract the device, patient, time and readings from one FHIR Observation."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consilium.applications.devices.model.timestamps import span
 from consilium.formats import Document, Found, Member
 
 NUMBER_SYSTEM: Final = "urn:consilium:reading"
-"""Under it an Observation of ours has the run and the number of its reading, as `2/41`."""
+"""The identifier system under which exported Observations carry their run and sequence number, such as `2/41`."""
 STATES: Final = frozenset(
     {
         "amended",
@@ -31,43 +31,43 @@ STATES: Final = frozenset(
     }
 )
 TRIAL: Final = "HTEST"
-"""The label of a device that was tried, and measured nobody."""
+"""The security label of a test measurement that is not from a patient."""
 CLOCKS: Final = frozenset(f"{IEEE}|{code}" for code in ("67975", "67983", "68072", "68226"))
-"""What an Observation is called that holds a device's clock against its gateway's."""
+"""The codes of Observations that compare a device's clock with its gateway's."""
 TICKS: Final = {"ms": 1, "us": 1_000}
-"""How many are a millisecond, in a clock that only counts."""
+"""Ticks per millisecond, by unit, for clocks that only count elapsed time."""
 
 _NUMBERED: Final = re.compile(rf"{NUMBER_SYSTEM}\|([0-9]{{1,18}})/([0-9]{{1,18}})")
 
 
 class Observation:
-    """See the module. Raises Refused `devices.bad_member`, `devices.wrong_unit`."""
+    """A parser for one FHIR Observation. It raises `devices.bad_member` or `devices.wrong_unit` on invalid content."""
 
     def __init__(self, document: Document, found: Found, zone: tzinfo) -> None:
-        """`zone` is the patient's, for what was taken on a day."""
+        """`zone` is the patient's time zone, used for dates without a time."""
         self.document = document
         self.found = found
         self.zone = zone
         self.said = fhir_references.member(found)
         if self.said["modifierExtension"]:
             raise self.said["modifierExtension"].refuse(
-                "it changes what the reading means, and is not known here"
+                "this unsupported extension may change the meaning of the reading"
             )
         self.code = fhir_references.codes(self.said["code"])
 
     @property
     def is_clock(self) -> bool:
-        """Whether it is no reading, but a device's clock beside its gateway's."""
+        """Whether this Observation compares a device's clock with its gateway's instead of reporting a reading."""
         return not CLOCKS.isdisjoint(self.code)
 
-    # --- whose ------------------------------------------------------------------------------------------------------
+    # --- device and gateway -------------------------------------------------------------------------------------------
 
     def _referred(self, reference: Member) -> Names:
         return fhir_references.referred(self.document, self.found, reference)
 
     @cached_property
     def device(self) -> Names:
-        """What measured; where the document names a part of it, the whole device first."""
+        """The names of the measuring device. For a DeviceMetric, the parent device's names come first."""
         part = self.document.follow(self.said["device"].value, self.found)
         whole: Names = ()
         if part is not None and part.kind == "DeviceMetric":
@@ -76,12 +76,12 @@ class Observation:
 
     @cached_property
     def gateway(self) -> Names:
-        """What brought it."""
+        """The names of the gateway that forwarded the Observation."""
         for one in self.said.extensions("observation-gatewayDevice", "device-gateway"):
             return self._referred(one["valueReference"] or one["valueCodeableReference"]["reference"])
         return ()
 
-    # --- when -------------------------------------------------------------------------------------------------------
+    # --- time ---------------------------------------------------------------------------------------------------------
 
     def _time(self, said: Member) -> tuple[int, int | None]:
         try:
@@ -91,7 +91,7 @@ class Observation:
 
     @cached_property
     def taken(self) -> tuple[int | None, int | None]:
-        """From when until when; nothing where the document does not say it."""
+        """The start and end of the measurement, or two Nones if the Observation has no time."""
         period = self.said["effectivePeriod"]
         if period["start"] and period["end"]:
             end = self._time(period["end"])
@@ -106,12 +106,12 @@ class Observation:
 
     @cached_property
     def _clock_notes(self) -> list[Member]:
-        """References to the clock note that its gateway made."""
+        """References to the gateway's clock comparisons for this Observation."""
         wanted = self.said.extensions("CoincidentTimeStampReference")
         return [one["valueReference"] for one in wanted]
 
     def _clock_known(self) -> bool:
-        """Not where the clock note says that the device has lost its clock."""
+        """Return False if a referenced clock comparison says that the device lost its time."""
         for reference in self._clock_notes:
             note = self.document.follow(reference.value, self.found)
             if note is not None and "dataAbsentReason" in note.value:
@@ -119,8 +119,7 @@ class Observation:
         return True
 
     def clock(self) -> ClockNote | None:
-        """The device's clock beside its gateway's; None where the device's is the better one, and nothing is to be
-        corrected."""
+        """Return the clock comparison, or None if the device's clock is the more accurate and needs no correction."""
         device, gateway = self.device, self.gateway
         if fhir_references.means(self.document, self.found, self.said["subject"], "Device"):
             device, gateway = (
@@ -137,14 +136,14 @@ class Observation:
             ticks = self.said["valueQuantity"]
             counted, size = fhir_values.decimal(ticks["value"]), TICKS.get(ticks["code"].text())
             if size is None or counted is None or counted < 0:
-                raise ticks.refuse("no count of microseconds: write them with the code `us`")
+                raise ticks.refuse("not a valid tick count: give microseconds with the code `us`")
             device_ms = int(counted / size)
         return ClockNote(device=device, gateway=gateway, device_ms=device_ms, gateway_ms=gateway_ms)
 
-    # --- what -------------------------------------------------------------------------------------------------------
+    # --- values -------------------------------------------------------------------------------------------------------
 
     def readings(self) -> Iterator[Reading]:
-        """One; none where it says no number; many where a sensor sent its samples together, or those of each lead."""
+        """Yield one reading for numeric values, one per sample for sampled data, or none if there are no numbers."""
         parts = [
             (self.said, self.code),
             *((one, fhir_references.codes(one["code"])) for one in self.said["component"]),
@@ -164,12 +163,12 @@ class Observation:
             yield replace(whole, values=values)
 
     def remarks(self) -> Iterator[Remark]:
-        """What it says without numbers."""
+        """Yield the non-numeric content as remarks."""
         for about, says in fhir_values.words(self.said, self.code):
             yield Remark(device=self.device, taken_ms=self.taken[0], about=about, says=says)
 
     def _reading(self) -> Reading:
-        """All but its values."""
+        """Build a reading with every field except its values."""
         names = fhir_references.names(self.found)
         numbered = next(filter(None, map(_NUMBERED.fullmatch, names)), None)
         status = self.said["status"].word(STATES) or "unknown"

@@ -1,7 +1,7 @@
-"""By what names FHIR resources speak of devices and people: identifiers first, then type and id.
+"""Collect the names by which FHIR resources refer to devices and people: identifiers first, then type and id.
 
-An id counts on one server alone, an identifier everywhere. An address that is made up for one bundle (`urn:uuid:…`) is
-a name only where nothing else is known.
+An id is valid on only one server, whereas an identifier is global. A bundle-local URL (`urn:uuid:…`) is used only
+if there is no other name.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ _TYPED: Final = re.compile(r"(?:.*/)?([A-Z][A-Za-z]+)/([^/]+)(?:/_history/.*)?")
 
 
 def member(found: Found) -> Member:
-    """A resource, to look into."""
+    """Wrap a resource for checked access to its elements."""
     return Member(found.value, found.kind, BAD_MEMBER)
 
 
 def names(found: Found) -> Names:
-    """Of a resource."""
+    """Return a resource's identifiers, followed by its type and id."""
     known = list(member(found)["identifier"].names())
     if found.container is None and found.id:
         known.append(f"{found.kind}|{found.id}")
@@ -31,12 +31,12 @@ def names(found: Found) -> Names:
 
 
 def codes(concept: Member) -> Names:
-    """What a CodeableConcept says: its codings, or its text alone as `|text`."""
+    """Return a CodeableConcept's codings, or `|text` if it has only text."""
     return bounded(concept.codes())
 
 
 def referred(document: Document, source: Found, reference: Member) -> Names:
-    """Of what a Reference in `source` means, whether or not the document has it."""
+    """Return the names of a Reference's target, whether or not the document contains it."""
     target = document.follow(reference.value, source)
     known = [] if target is None else list(names(target) or filter(None, [target.full_url]))
     known += reference["identifier"].names() if reference else ()
@@ -50,7 +50,7 @@ def referred(document: Document, source: Found, reference: Member) -> Names:
 
 
 def means(document: Document, source: Found, reference: Member, kind: str) -> bool:
-    """Whether a Reference is to a resource of this type."""
+    """Return whether a Reference points to a resource of this type."""
     target = document.follow(reference.value, source)
     if target is not None:
         return target.kind == kind
@@ -59,5 +59,5 @@ def means(document: Document, source: Found, reference: Member, kind: str) -> bo
 
 
 def bounded(found: Iterable[str]) -> Names:
-    """As many names as a thing may have, each once."""
+    """Remove duplicate names and limit them to NAMES_MAX."""
     return elements.bounded(found, NAMES_MAX)

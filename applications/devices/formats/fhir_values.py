@@ -1,4 +1,4 @@
-"""The numbers of an Observation: one, one for each component, or a row of samples; and what it says without numbers."""
+"""Extract the values of a FHIR Observation: quantities, components, sampled data and non-numeric content."""
 
 from __future__ import annotations
 
@@ -16,17 +16,20 @@ from consilium.formats import Member
 
 DIGITS_MAX: Final = 40
 EXPONENT_MAX: Final = 1_000
-"""Of numbers that are kept, whatever they are about. `kinds.measured` holds those that are known to less."""
+"""The limit for any stored number. `measured` applies a stricter limit to known measurement types."""
 BOUNDS: Final = {"": "", "<": "<", "<=": "<", ">": ">", ">=": ">"}
 OFF_SCALE: Final = {"<", ">"}
-"""Codes of `interpretation`: the sensor says that there is less or more than it can measure, and no number."""
+"""The `interpretation` codes for a value below or above the sensor's range, which has no number."""
 INTERVAL_MS: Final = {"h": 3_600_000, "min": 60_000, "ms": 1, "s": 1_000}
 WORDS: Final = ("valueCodeableConcept", "valueString", "valueBoolean")
 
 
 def numbers(said: Member, code: Names) -> tuple[Value, ...]:
-    """The numbers of an Observation, None for each that the sensor did not have. Raises Refused `devices.bad_member`,
-    `devices.wrong_unit`."""
+    """Return the numeric values of an Observation and its components. A value that the sensor missed has no number.
+
+    Raises:
+        Refused: `devices.bad_member` or `devices.wrong_unit`.
+    """
     found = [_number(said, code), *(_number(one, codes(one["code"])) for one in said["component"])]
     values = tuple(one for one in found if one is not None)
     if len(values) > VALUES_MAX:
@@ -35,11 +38,11 @@ def numbers(said: Member, code: Names) -> tuple[Value, ...]:
 
 
 def words(said: Member, code: Names) -> Iterator[tuple[Names, Names]]:
-    """What an Observation or its components say without numbers: about what, and the codes or the text."""
+    """Yield the code and the coded or text value of each non-numeric part of an Observation."""
     for one, about in ((said, code), *((one, codes(one["code"])) for one in said["component"])):
         value = next((one[name] for name in WORDS if one[name]), None)
         if value is None or value.value is False:
-            continue  # of events, those that happened are told
+            continue  # report only the events that occurred
         if isinstance(value.value, dict):
             yield about, codes(value)
         else:
@@ -47,8 +50,11 @@ def words(said: Member, code: Names) -> Iterator[tuple[Names, Names]]:
 
 
 def samples(sampled: Member, code: Names) -> Iterator[tuple[int, tuple[Value, ...]]]:
-    """What a sensor sent together: milliseconds after the first sample, and its values. Raises Refused
-    `devices.bad_member`, `devices.too_many`, `devices.wrong_unit`."""
+    """Yield each sample of a SampledData as its offset in milliseconds and its values.
+
+    Raises:
+        Refused: `devices.bad_member`, `devices.too_many` or `devices.wrong_unit`.
+    """
     interval = _interval(sampled)
     origin, factor = decimal(sampled["origin"]["value"]), decimal(sampled["factor"])
     factor = Decimal(1) if factor is None else factor
@@ -64,11 +70,11 @@ def samples(sampled: Member, code: Names) -> Iterator[tuple[int, tuple[Value, ..
         if not bound and found[0] != "E":
             number = _decimal(found[0])
             if number is None:
-                raise sampled["data"].refuse(f"{found[0][:40]!r} is no number")
+                raise sampled["data"].refuse(f"{found[0][:40]!r} is not a number")
         if number is not None:
             number = number * factor + (first.number or 0)
             if not is_measurable(number):
-                raise sampled["factor"].refuse(f"a sample is {number}, which nobody measures")
+                raise sampled["factor"].refuse(f"the sample value {number} is out of range")
         values.append(Value(kind=code, number=number, unit=first.unit, bound=bound))
         if len(values) == many:
             yield int(place // many * interval), tuple(values)
@@ -76,20 +82,20 @@ def samples(sampled: Member, code: Names) -> Iterator[tuple[int, tuple[Value, ..
 
 
 def decimal(said: Member) -> Decimal | None:
-    """A number, or text that is one. Raises the refusal."""
+    """Parse a number or numeric string, or return None if it is absent. Raises the element's error if invalid."""
     if not said:
         return None
     found = None if isinstance(said.value, bool) else _decimal(str(said.value).strip())
     if found is None:
-        raise said.refuse(f"{said.text()[:40]!r} is no number of at most {DIGITS_MAX} digits")
+        raise said.refuse(f"{said.text()[:40]!r} is not a number of at most {DIGITS_MAX} digits")
     return found
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _number(said: Member, code: Names) -> Value | None:
-    """Of an Observation or one of its components; None where it says none, nor that one is missing."""
+    """Return the value of an Observation or component, or None if it has neither a number nor an absence reason."""
     bound = next((one for one in _words(said["interpretation"]) if one in OFF_SCALE), "")
     quantity = said["valueQuantity"]
     if quantity and quantity["value"]:
@@ -106,7 +112,7 @@ def _number(said: Member, code: Names) -> Value | None:
 
 
 def _unit(quantity: Member) -> str:
-    """By its code; some systems have it in the text alone."""
+    """Return a Quantity's unit code, or its display text for systems that give only that."""
     code, text = quantity["code"].text(), quantity["unit"].text()
     return text if not code or (code == "1" and units.ucum(text) != text) else code
 
@@ -116,12 +122,12 @@ def _words(concept: Member) -> list[str]:
 
 
 def _interval(sampled: Member) -> Decimal:
-    """Milliseconds between samples: `period` in R4, `interval` since."""
+    """Return the milliseconds between samples, from `period` in R4 or `interval` in later versions."""
     said = sampled["period"] or sampled["interval"]
     unit = sampled["intervalUnit"].text() if not sampled["period"] else "ms"
     length = decimal(said)
     if length is None or length <= 0 or unit not in INTERVAL_MS:
-        raise said.refuse("no time between two samples: milliseconds, above 0")
+        raise said.refuse("the sampling interval must be a positive number of milliseconds")
     return length * INTERVAL_MS[unit]
 
 

@@ -1,13 +1,12 @@
-"""A line that a gateway is sent: a reading or a clock, as short as a small device can write it; or a document of FHIR
-or Open mHealth on one line.
+"""Parse one line of gateway input: a compact JSON reading, a clock comparison, or a FHIR or Open mHealth document.
 
     {"device": "D1", "run": 1, "number": 41, "taken": "2026-03-02T11:20:00Z", "value": 92, "unit": "mg/dL"}
     {"device": "D1", "number": 42, "taken": "2026-03-02T11:25:00Z", "values": {"systolic": 141, "diastolic": 87}}
     {"device": "D1", "clock": "2026-03-02T13:00:00Z"}
 
-`run` is left out where the device does not count its runs, `taken` where it has no clock, and `kind` where the unit
-says it. What is measured in a unit of another country is taken as it is; a unit that does not fit is refused by name.
-Numbers and times may be written as in a table, for many gateways pass on what a meter shows.
+A device may omit `run` if it does not count counter resets, `taken` if it has no clock, and `kind` if the unit
+implies it. Any valid unit is stored unconverted, and an invalid one is rejected by name. Numbers and times may use
+the same notations as tables, because many gateways forward the text that a meter displays.
 """
 
 from __future__ import annotations
@@ -46,24 +45,24 @@ LINE_BYTES_MAX: Final = 1024 * 1024
 
 SECONDS_MIN: Final = 10**9
 MILLISECONDS_MIN: Final = 10**11
-"""What counts less than this since 1970 counts seconds: in milliseconds it would be in 1973."""
+"""Smaller Unix times are read as seconds, because as milliseconds they would be in 1973 or earlier."""
 SECONDS_MAX: Final = 250_000_000_000
-"""In the year 9892: no clock shows more."""
+"""The year 9892. Later times are clamped to this."""
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
 Written = Any
-"""A number or a text, as its sender writes numbers and times."""
+"""A number or string in the sender's own notation."""
 
 
 class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """See the module. `arrived` is when it reached the gateway beside the device, if that is another one."""
+    """The compact JSON form of a reading or clock comparison. `arrived` is when an upstream gateway received it."""
 
     device: Word | int
     run: Count | None = None
     number: Count | None = None
     taken: Written = None
     value: Written = msgspec.UNSET
-    """Or several by their kind, as in `values`."""
+    """A single value, or several by kind as in `values`."""
     values: dict[str, Written] | None = None
     unit: Word | None = None
     kind: Word | None = None
@@ -71,7 +70,7 @@ class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     arrived: Written = None
     gateway: Word | None = None
     use_clock: bool = False
-    """That the time is by the clock that was noted last: it always is."""
+    """Accepted but ignored, because the latest clock comparison is always applied."""
 
 
 _decoder: Final = msgspec.json.Decoder(Line, float_hook=Decimal, strict=False)
@@ -83,12 +82,15 @@ _SAYS: Final = {
     "values": 'numbers by their kind, such as {"systolic": 141}',
     "use_clock": "true or false",
 }
-"""What may stand in a member; in others a short text."""
+"""The expected content of each field, for error messages. All other fields are short strings."""
 
 
 def read_line(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
-    """What a line says. Raises Refused `devices.bad_line`, `devices.bad_member`, `devices.wrong_unit`, and as
-    `formats.read`."""
+    """Parse a line into readings and clock comparisons.
+
+    Raises:
+        Refused: `devices.bad_line`, `devices.bad_member`, `devices.wrong_unit`, or any error of `readers.read`.
+    """
     found = _read(raw, zone, now_ms)
     for one in found:
         require_readable(one)
@@ -96,7 +98,7 @@ def read_line(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote
 
 
 def is_of_a_device(raw: bytes) -> bool:
-    """Whether it is meant as a line, readable or not: it names its device, and is no document."""
+    """Return whether the input looks like a compact line: it names a device and is not a document."""
     found = _members(raw)
     return "device" in found and not _is_document(found)
 
@@ -130,15 +132,15 @@ def _read(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
 
 
 def _told(error: str) -> str:
-    """Why a line cannot be read, in the words of who writes it."""
+    """Rephrase a JSON decoder error for the author of the line."""
     if found := _MEMBER.match(error):
         return f"`{found[2]}` must be {_SAYS.get(found[2], 'a short text')}"
     if "missing required field" in error:
         return "it does not name its `device`"
     if "unknown field" in error:
         known = ", ".join(one for one in Line.__struct_fields__ if one != "use_clock")
-        return f"{error.partition('field ')[2]} is not known here; known are {known}"
-    return f"it is no JSON object on one line: {error}"
+        return f"{error.partition('field ')[2]} is not a known field; the fields are {known}"
+    return f"it is not a JSON object on one line: {error}"
 
 
 # --- numbers ----------------------------------------------------------------------------------------------------------
@@ -159,7 +161,7 @@ def _values(line: Line) -> tuple[Value, ...]:
 
 
 def _pressures(text: str, unit: str) -> tuple[Value, ...]:
-    """Those of `120/80`, which a meter shows together."""
+    """Split a blood pressure such as `120/80` into its values."""
     try:
         found = pressures_in(text)
     except ValueError as error:
@@ -179,13 +181,13 @@ def _value(name: str, written: Written, unit: str) -> Value:
     if kind is not None:
         return measured(kind.names(code), number, unit, where=name or "value", bound=bound)
     if code and not name and code not in UNITS:
-        raise WRONG_UNIT(f"{unit[:40]!r} is no unit that is known here: correct it, or say the `kind`")
-    # It is kept, and the chart says that nobody knows what it is.
+        raise WRONG_UNIT(f"{unit[:40]!r} is not a known unit: correct it, or give the `kind`")
+    # Keep the value. The chart shows it as an unknown measurement.
     return Value(kind=(f"|{name or 'unknown'}",), number=number, unit=code, bound=bound)
 
 
 def _number(member: str, written: Written) -> tuple[Decimal | None, str, str]:
-    """As `number_in`. Who passes on a text may have a decimal comma there, or what a meter shows off its scale."""
+    """Parse a value like `number_in`. A string may have a decimal comma or an out-of-range word such as HI."""
     if written is None:
         return None, "", ""
     if isinstance(written, int | Decimal) and not isinstance(written, bool):
@@ -199,7 +201,7 @@ def _number(member: str, written: Written) -> tuple[Decimal | None, str, str]:
 
 
 def _kind_by(code: str) -> Kind | None:
-    """What is measured in a unit, where that is one thing alone."""
+    """Return the measurement type that uses this unit, or None unless exactly one does."""
     found = [one for one in KINDS if code and code in one.scale.units]
     return found[0] if len(found) == 1 else None
 
@@ -208,14 +210,14 @@ def _kind_by(code: str) -> Kind | None:
 
 
 def _shown(member: str, written: Written, zone: tzinfo) -> tuple[int | None, int | None]:
-    """What the device's clock showed; where that is a day alone, also when it ends."""
+    """Return the time shown by the device's clock and, for a date without a time, the end of that day."""
     found = _moment(member, written)
     start_ms = None if found is None else shown_by_a_clock(found[0], zone)
     if found is None or start_ms is None:
         return None, None
     moment, is_day = found
     if is_day and member == "clock":
-        raise BAD_LINE("`clock` must have the time of the day, too: readings are corrected by it")
+        raise BAD_LINE("`clock` must include the time of day, because it is used to correct readings")
     has_next = is_day and moment.year < MAXYEAR
     return start_ms, shown_by_a_clock(moment + timedelta(days=1), zone) if has_next else None
 
@@ -229,13 +231,13 @@ def _arrived(written: Written, zone: tzinfo) -> int | None:
 
 
 def _moment(member: str, written: Written) -> tuple[datetime, bool] | None:
-    """A time, and whether it is a day alone; None where there is none."""
+    """Return a time and whether it is only a date, or None if there is no time."""
     if written is None or written == "":
         return None
     if isinstance(written, bool) or not isinstance(written, str | int | Decimal):
         raise BAD_LINE(f"`{member}` must be a time such as 2026-03-02T08:00:00Z")
     text = str(written)
-    if text.startswith("0000"):  # so many devices write that they have no time
+    if text.startswith("0000"):  # many devices write year 0000 when they have no time
         return None
     with suppress(ValueError):  # Most devices use ISO 8601.
         return dates.parse_datetime(text), False
@@ -249,8 +251,10 @@ def _moment(member: str, written: Written) -> tuple[datetime, bool] | None:
 
 
 def _counted(since_1970: Decimal) -> tuple[datetime, bool] | None:
-    """What a clock shows that counts, and is wrong by years. Soon after it began anew nobody can tell whether that is
-    in seconds or in milliseconds, so it shows no time."""
+    """Interpret an implausible Unix time, or return None if it is so small that its unit is ambiguous.
+
+    Shortly after a clock resets, seconds cannot be distinguished from milliseconds.
+    """
     if since_1970 < SECONDS_MIN:
         return None
     seconds = since_1970 if since_1970 < MILLISECONDS_MIN else since_1970 / 1_000
@@ -265,5 +269,5 @@ def _members(raw: bytes) -> dict[str, msgspec.Raw]:
 
 
 def _is_document(members: dict[str, msgspec.Raw]) -> bool:
-    """Whether it is JSON of another form: FHIR, or a data point with a body."""
+    """Return whether the JSON object is a FHIR resource or an Open mHealth data point."""
     return bool({"body", "resourceType"} & members.keys())

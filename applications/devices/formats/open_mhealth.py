@@ -1,7 +1,7 @@
-"""Open mHealth: data points, or bodies without their header. Each is one reading.
+"""Read Open mHealth data points, or bodies without a header. Each one is a single reading.
 
-A body keeps to its schema, or is refused with all that the schema does not allow. The highest pulse of a day, or the
-average of a month, is no reading of a pulse: such a value keeps its statistic in its name, and is in no series.
+A body that violates its schema is rejected with a list of all violations. A statistic, such as a day's maximum
+pulse, is not a pulse reading: its code includes the statistic, which keeps it out of every series.
 
 Source: openmhealth/schemas, data-point, header and schema-id.
 """
@@ -45,14 +45,18 @@ HEADER: Final = ("id", "creation_date_time", "schema_id")
 SCHEMA_ID: Final = ("namespace", "name", "version")
 PROVENANCE: Final = "acquisition_provenance"
 MODALITY: Final = "modality"
-"""Whether a device sensed it, or somebody typed it."""
+"""The field that says whether a value was sensed or self-reported."""
 
 
 def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> Contents:
-    """One data point or body, a list of them, or one a line. `schema` is that of bodies which do not say it, such as
-    `blood-glucose-4.0`; without it, what was measured tells. `zone` is the patient's, for parts of days.
+    """Read one data point or body, a JSON list of them, or one per line.
 
-    Raises Refused `devices.bad_document`, `devices.bad_member`, `devices.too_many`, `bundle.*`.
+    Args:
+        zone: The patient's time zone, used for parts of a day.
+        schema: The schema of bodies without a header, such as `blood-glucose-4.0`. By default it is inferred.
+
+    Raises:
+        Refused: `devices.bad_document`, `devices.bad_member`, `devices.too_many` or `bundle.*`.
     """
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise BAD_DOCUMENT(f"{len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
@@ -68,11 +72,11 @@ def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> Contents:
 
 
 class _Point:
-    """A data point. Raises Refused `devices.bad_document`, `devices.bad_member`."""
+    """A validated data point. The constructor raises `devices.bad_document` or `devices.bad_member`."""
 
     def __init__(self, point: Any, place: str, zone: tzinfo, called: str) -> None:
         if not isinstance(point, dict):
-            raise BAD_DOCUMENT(f"{place}no object")
+            raise BAD_DOCUMENT(f"{place}not a JSON object")
         self.zone = zone
         self.place = place
         self.header: Mapping[str, Any] = {}
@@ -81,13 +85,11 @@ class _Point:
             self._refuse(_header_faults(point))
             self.header, self.body = point["header"], point["body"]
             called = "{name}-{version}".format(**self.header["schema_id"])
-        is_empty = bool(self.header) and not self.body  # the header is all that its schema asks for
+        is_empty = bool(self.header) and not self.body  # the data point schema allows an empty body
         self.schema = None if is_empty else schema_of(self.body, called)
         if self.schema is None and not self.header:
             known = ", ".join(sorted(str(one)[:40] for one in self.body)[:8])
-            raise BAD_DOCUMENT(
-                f"{place}no reading of Open mHealth that is known here, but {known or 'nothing'}"
-            )
+            raise BAD_DOCUMENT(f"{place}not a supported Open mHealth reading; found {known or 'nothing'}")
         if self.schema is not None:
             self._refuse(faults(self.body, self.schema))
 
@@ -96,12 +98,12 @@ class _Point:
             raise BAD_MEMBER(self.place + "; ".join(found))
 
     def readings(self) -> Iterator[Reading]:
-        """Its reading; none where its schema is not known here, or it has no number."""
+        """Yield the reading, or nothing if the schema is unsupported or there is no numeric value."""
         if self.schema is None:
             return
         values = tuple(self._values(self.schema))
         if not values:
-            return  # a night or a walk of which nothing was measured
+            return  # for example, a sleep or activity episode without measurements
         taken, until = self._time()
         created, user = self.header.get("creation_date_time"), self.header.get("user_id")
         yield Reading(
@@ -115,7 +117,7 @@ class _Point:
         )
 
     def remarks(self) -> Iterator[Remark]:
-        """What it says of the circumstances."""
+        """Yield the non-numeric context of the measurement as remarks."""
         if self.schema is None:
             return
         said = {name: self.body[name] for name in self.schema.words if name in self.body}
@@ -134,7 +136,7 @@ class _Point:
             yield measured(names, Decimal(number), unit, where=f"{self.place}{name}")
 
     def _time(self) -> tuple[int | None, int | None]:
-        """From when until when."""
+        """Return the start and end of the measurement."""
         frame = self.body.get(TIME, {})
         if "date_time" in frame:
             return moment_in_utc(frame["date_time"]), None
@@ -152,11 +154,11 @@ class _Point:
         return start, end
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _points(text: bytes) -> Iterator[tuple[str, Any]]:
-    """Each data point or body, and where it stands."""
+    """Yield each data point or body with its position, for error messages."""
     try:
         value = read_json(text, DEPTH_MAX, VALUES_MAX)
     except Refused as refused:
@@ -172,7 +174,7 @@ def _points(text: bytes) -> Iterator[tuple[str, Any]]:
 
 
 def _lines(lines: Sequence[tuple[int, bytes]]) -> Iterator[tuple[str, Any]]:
-    """One a line: read as a list, for that is much faster; line by line where one of them is wrong."""
+    """Parse JSON lines as one list for speed, and fall back to line-by-line parsing to locate an error."""
     try:
         together = read_json(b"[" + b",".join(line for _, line in lines) + b"]", DEPTH_MAX + 1, VALUES_MAX)
     except Refused:
@@ -188,7 +190,7 @@ def _lines(lines: Sequence[tuple[int, bytes]]) -> Iterator[tuple[str, Any]]:
 
 
 def _header_faults(point: Mapping[str, Any]) -> list[str]:
-    """What the schemas of data points and headers do not allow."""
+    """List the violations of the data point and header schemas."""
     found = missing(point, ("header", "body"))
     for name in ("header", "body"):
         if name in point and not isinstance(point[name], dict):

@@ -1,8 +1,8 @@
-"""Whether a body of Open mHealth keeps to its schema, and if not, why, in the words of validators of JSON Schema.
+"""Validate an Open mHealth body against its schema, with messages in the style of JSON Schema validators.
 
-`open_mhealth.json` has the facts, by name and version. `time` there: `any` needs none; `needed` takes a point in time,
-an interval, or a part of a day; `exact`, since IEEE 1752.1, no parts of days; `interval` no point in time, and `exact
-interval` neither.
+`open_mhealth.json` describes each schema by name and version. Its `time` field is `any` (no time is needed),
+`needed` (a point, an interval or a part of a day), `exact` (no part of a day, since IEEE 1752.1), `interval` (no
+point) or `exact interval` (neither).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from consilium.applications.devices.model.timestamps import moment
 
 SHOWN_CHARS_MAX: Final = 60
 DAY_CHARS: Final = 10
-"""A day alone is no time."""
+"""The length of a date without a time, which is not a valid date-time."""
 TIME: Final = "effective_time_frame"
 STATISTIC: Final = "descriptive_statistic"
 PARTS_OF_DAY: Final = ("morning", "afternoon", "evening", "night")
@@ -42,16 +42,19 @@ _VERSION: Final = re.compile(r"(.+)-([0-9]+(?:\.[0-9x]+)?)")
 
 
 class Schema(msgspec.Struct, frozen=True):
-    """`numbers` are what is measured, `beside` tell more of it and may be left out; each has some units, or none."""
+    """An Open mHealth schema.
+
+    `numbers` are the required measurements and `beside` the optional ones, each with its units.
+    """
 
     time: Literal["any", "exact", "exact interval", "interval", "needed"]
     numbers: dict[str, str]
     beside: dict[str, str] = {}
     words: dict[str, str] = {}
     needed: tuple[str, ...] = ()
-    """Words that may not be left out."""
+    """The required text fields."""
     closed: bool = False
-    """Whether other members are forbidden."""
+    """Whether additional properties are forbidden."""
 
 
 class _Facts(msgspec.Struct, frozen=True):
@@ -62,13 +65,16 @@ class _Facts(msgspec.Struct, frozen=True):
 
 @cache
 def facts() -> _Facts:
-    """What `open_mhealth.json` says."""
+    """Load the schema definitions from `open_mhealth.json`."""
     return msgspec.json.decode((files(__package__) / "open_mhealth.json").read_bytes(), type=_Facts)
 
 
 def schema_of(body: Mapping[str, Any], called: str) -> Schema | None:
-    """The schema of a body. `called` is `blood-glucose-4.0`, or a name alone, which means the newest version; without
-    it what was measured tells the name. None for what is not known here."""
+    """Return the schema for a body, or None if it is unsupported.
+
+    `called` is a name and version such as `blood-glucose-4.0`, or a name alone for the newest version. If it is
+    empty, the schema is inferred from the body's fields.
+    """
     newest = _newest()
     if not called:
         return next((newest[member] for member in body if member in newest), None)
@@ -78,7 +84,7 @@ def schema_of(body: Mapping[str, Any], called: str) -> Schema | None:
 
 @cache
 def _newest() -> Mapping[str, Schema]:
-    """The newest version of each schema, by its name and by what it measures."""
+    """Return the newest version of each schema, keyed by its name and by its measurement fields."""
     found: dict[str, Schema] = {}
     for name, schema in sorted(facts().schemas.items()):
         found |= dict.fromkeys((name.rpartition("-")[0], *schema.numbers), schema)
@@ -86,7 +92,7 @@ def _newest() -> Mapping[str, Schema]:
 
 
 def faults(body: Mapping[str, Any], schema: Schema) -> list[str]:
-    """What the schema does not allow: first what stands there and may not, then what is missing."""
+    """List a body's schema violations: first the invalid fields, then the missing ones."""
     found: list[str] = []
     units = {**schema.numbers, **schema.beside}
     words = {**schema.words, STATISTIC: "statistic"}
@@ -98,29 +104,29 @@ def faults(body: Mapping[str, Any], schema: Schema) -> list[str]:
         elif name == TIME:
             found += _frame(body[name], schema)
         elif schema.closed:
-            found.append(f"{_shown(name)} is no property of this schema")
+            found.append(f"{_shown(name)} is not a property of this schema")
     return found + missing(body, (*schema.numbers, *schema.needed, *[TIME] * (schema.time != "any")))
 
 
 def missing(value: Mapping[str, Any], needed: Sequence[str], path: str = "") -> list[str]:
-    """Which members are not there."""
+    """Return a message for each required property that is absent."""
     return [f"{path}{name!r} is a required property" for name in needed if name not in value]
 
 
 def is_moment(value: Any) -> bool:
-    """Whether this is a point in time. The schemas take one without a zone, which is then in UTC."""
+    """Return whether the value is a date-time. The schemas allow one without a zone, which means UTC."""
     return isinstance(value, str) and len(value) > DAY_CHARS and moment_in_utc(value) is not None
 
 
 def moment_in_utc(text: str) -> int | None:
-    """Milliseconds since 1970, or None for what is no time."""
+    """Convert a date-time to Unix milliseconds, or return None if it is invalid."""
     try:
         return moment(text)
     except ValueError:
         return None
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _shown(value: Any) -> str:
@@ -156,7 +162,7 @@ def _frame(value: Any, schema: Schema) -> Iterator[str]:
     if not isinstance(value, dict):
         yield f"{TIME}: {_shown(value)} is not of type 'object'"
     elif "time_interval" in value and "date_time" in value:
-        yield f"{TIME}: a point in time and an interval: one of them is allowed"
+        yield f"{TIME}: give either a point in time or an interval, not both"
     elif "time_interval" in value:
         yield from _interval(value["time_interval"], f"{TIME}.time_interval", schema)
     elif schema.time.endswith("interval"):
@@ -178,7 +184,7 @@ def _interval(value: Any, path: str, schema: Schema) -> Iterator[str]:
         yield from _number(value["duration"], f"{path}.duration", tuple(DURATION_MS))
     known = [name for name in ("start_date_time", "end_date_time", "duration") if name in value]
     if len(known) == 3:
-        yield f"{path}: a start, an end and a duration: two of them are allowed"
+        yield f"{path}: give only two of start, end and duration"
     elif known == ["start_date_time"]:
         yield f"{path}: time interval without its end: 'end_date_time' or 'duration' is a required property"
     elif len(known) == 1:

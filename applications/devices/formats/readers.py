@@ -1,10 +1,10 @@
-"""A file of readings, whatever its format.
+"""Detect the format of a file of readings and parse it.
 
     found = read(path.read_bytes(), ZoneInfo("Europe/Berlin"))
     found.readings, found.clocks, found.devices
 
-FHIR R4 with HL7's guide for personal health devices, Open mHealth, and tables. What IEEE 11073 devices say comes as
-FHIR, with the numbers of its nomenclature: their own binary messages are for the gateway beside them.
+The formats are FHIR R4 (including HL7's Personal Health Device guide), Open mHealth and tables. Data from IEEE
+11073 devices must arrive as FHIR with 11073 codes; their binary protocol is left to the device's own gateway.
 """
 
 from __future__ import annotations
@@ -24,31 +24,36 @@ HEAD_BYTES: Final = 4_096
 FENCE: Final = b"```"
 
 _ASSOCIATION: Final = re.compile(rb"[\xe2-\xe7]\x00..", re.DOTALL)
-"""How each message of IEEE 11073-20601 begins: its kind, and its length."""
+"""The start of an IEEE 11073-20601 message: its type and length."""
 _WORKBOOK: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _BRACED: Final = re.compile(rb'^[{\[]\s*["{]', re.MULTILINE)
 _RESOURCE: Final = re.compile(rb'"resourceType"\s*:')
 
 
 def read(raw: bytes, zone: tzinfo, *, device: Names = (), schema: str = "") -> Contents:
-    """All that a file has of devices. `zone` is the patient's, for times that do not say theirs. `device` took what a
-    table has, and `schema` is that of an Open mHealth body that does not say it.
+    """Read all device data from a file in any supported format.
 
-    Raises Refused `devices.bad_document`, `devices.bad_member`, `devices.bad_table`, `devices.wrong_unit`,
-    `devices.too_many`, `bundle.*`.
+    Args:
+        zone: The patient's time zone, used for times without one.
+        device: The device that produced a table.
+        schema: The schema of an Open mHealth body without a header.
+
+    Raises:
+        Refused: `devices.bad_document`, `devices.bad_member`, `devices.bad_table`, `devices.wrong_unit`,
+            `devices.too_many` or `bundle.*`.
     """
     if raw.startswith(_WORKBOOK):
         raise BAD_DOCUMENT("a workbook or an archive: save the sheet with the readings as CSV")
     if _ASSOCIATION.match(raw) and int.from_bytes(raw[2:4], "big") <= len(raw) - 4:
         raise BAD_DOCUMENT(
-            "binary messages of IEEE 11073-20601, which are not read here: have the gateway write FHIR"
+            "binary IEEE 11073-20601 messages are not supported: configure the gateway to write FHIR"
         )
-    if raw[:HEAD_BYTES].lstrip().startswith(FENCE):  # copied from a page
+    if raw[:HEAD_BYTES].lstrip().startswith(FENCE):  # pasted with its Markdown code fence
         raw = raw.strip().removesuffix(FENCE).partition(b"\n")[2]
     head = as_utf8(raw[:HEAD_BYTES]).lstrip()
     if head[:1] not in b"<{[" and _BRACED.search(head):
         first = in_a_line(head.partition(b"\n")[0].decode(errors="replace"))
-        raise BAD_DOCUMENT(f"{first[:40]!r} stands before the JSON: take it out")
+        raise BAD_DOCUMENT(f"{first[:40]!r} precedes the JSON: remove it")
     if head[:1] == b"<" or (head[:1] in (b"{", b"[") and _RESOURCE.search(as_utf8(raw))):
         return read_fhir(raw, zone)
     if head[:1] in (b"{", b"["):

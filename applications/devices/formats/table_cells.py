@@ -1,7 +1,7 @@
-"""Cells of a table as people and spreadsheets write them: numbers and days.
+"""Parse numbers and dates in table cells, as people and spreadsheets write them.
 
-What may mean two things is decided by the whole column: `2/3/2026` by `2/13/2026` beside it. Where that leaves it open,
-it is refused, and never guessed. All raise ValueError with the reason.
+An ambiguous cell is resolved from the rest of its column: `2/13/2026` shows how to read `2/3/2026`. If it remains
+ambiguous, it is rejected and never guessed. The parsers raise ValueError with the reason.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from consilium.formats import dates, typed_dates
 
 DIGITS_MAX: Final = 20
 NUMBER_CHARS_MAX: Final = 60
-"""With its unit."""
+"""The maximum length of a number including its unit."""
 MISSING: Final = frozenset(
     ("", "-", "--", "---", "?", "err", "error", "k.a.", "n.v.", "n/a", "na", "nan", "none", "null", "–", "—")
 )
-"""What stands where a sensor had no value; so do a spreadsheet's errors, which begin with #."""
+"""Cell contents that mean the sensor had no value. So do spreadsheet errors, which start with #."""
 OFF_SCALE: Final = {"hi": ">", "high": ">", "hoch": ">", "lo": "<", "low": "<", "niedrig": "<", "tief": "<"}
-"""What meters show above and below all that they can measure."""
+"""The words that meters display for values outside their range."""
 
 _PLAIN: Final = re.compile(r"[0-9]{1,12}(?:\.[0-9]{1,9})?")
 _NUMBER: Final = re.compile(r"([<>]?)=? ?([+-]?[0-9][0-9.,' ]*(?:[eE][+-]?[0-9]{1,2})?) ?([^0-9]*)")
@@ -32,33 +32,33 @@ _NOT_SIGNS: Final = re.compile(r"[^.,]")
 _PAIR: Final = re.compile(r"([0-9]{2,3}) ?/ ?([0-9]{2,3})(?: ?/ ?([0-9]{2,3}))?(?: ?mm ?Hg)?", re.IGNORECASE)
 
 _SINCE_1970: Final = re.compile(r"(1[0-9]{9})([0-9]{3})?(?:\.[0-9]+)?")
-"""Seconds or milliseconds, from 2001 to 2033."""
+"""A Unix time in seconds or milliseconds, from 2001 to 2033."""
 
 
 # --- numbers --------------------------------------------------------------------------------------------------------
 
 
 def is_number(cell: str) -> bool:
-    """Whether a cell is a number, or a blood pressure such as 120/80."""
+    """Return whether a cell is a number or a blood pressure such as 120/80."""
     text = cell.strip()
     return bool(_number(text) or is_pair(text)) and parts_of_time(text) is None
 
 
 def is_pair(cell: str) -> bool:
-    """Whether a cell is a blood pressure such as 120/80."""
+    """Return whether a cell is a blood pressure such as 120/80."""
     return _PAIR.fullmatch(cell.strip()) is not None
 
 
 def _number(cell: str) -> re.Match[str] | None:
-    """Long cells are notes; looking for a number in them takes quadratic time."""
+    """Match a number, skipping long cells: they are notes, and matching them takes quadratic time."""
     return _NUMBER.fullmatch(cell.strip()) if len(cell) <= NUMBER_CHARS_MAX else None
 
 
 def decimal_sign(cells: Sequence[str], separator: str) -> str:
-    """What stands before the fraction in a column: a point or a comma."""
+    """Determine whether a column uses a decimal point or a decimal comma."""
     together = "\n".join(cells)
     if "," not in together and (separator == "," or "." not in together):
-        return "."  # who writes commas before fractions cannot separate cells by them
+        return "."  # a comma-separated file cannot use decimal commas
     told: dict[str, str] = {}
     unclear = ""
     for cell in cells:
@@ -73,9 +73,7 @@ def decimal_sign(cells: Sequence[str], separator: str) -> str:
         elif signs:
             unclear = unclear or cell.strip()
     if len(told) > 1:
-        raise ValueError(
-            f"{' and '.join(map(repr, told.values()))} have their fractions behind different signs"
-        )
+        raise ValueError(f"{' and '.join(map(repr, told.values()))} use different decimal separators")
     if unclear and not told:
         whole, _, rest = unclear.replace(",", ".").rpartition(".")
         raise ValueError(
@@ -85,8 +83,7 @@ def decimal_sign(cells: Sequence[str], separator: str) -> str:
 
 
 def number_in(cell: str, sign: str) -> tuple[Decimal | None, str, str]:
-    """A number, None where there is none; `<` or `>` where it only says that there is less or more; and its unit, where
-    it stands beside it."""
+    """Parse a cell into its number (None if absent), its bound (`<`, `>` or empty) and its unit, if any."""
     if _PLAIN.fullmatch(cell) and (sign == "." or "." not in cell):
         return Decimal(cell), "", ""
     text = unicodedata.normalize("NFKC", cell).strip()
@@ -97,34 +94,34 @@ def number_in(cell: str, sign: str) -> tuple[Decimal | None, str, str]:
         return None, OFF_SCALE[word], ""
     found = _number(text)
     if found is None:
-        raise ValueError(f"{text[:40]!r} is no number")
+        raise ValueError(f"{text[:40]!r} is not a number")
     digits = re.sub(r"[' ]|" + re.escape("," if sign == "." else "."), "", found[2]).replace(sign, ".")
     if digits.count(".") > 1 or len(digits) > DIGITS_MAX:
-        raise ValueError(f"{text[:40]!r} is no number of at most {DIGITS_MAX} digits")
+        raise ValueError(f"{text[:40]!r} is not a number of at most {DIGITS_MAX} digits")
     return Decimal(digits), found[1], found[3].strip()
 
 
 def pressures_in(cell: str) -> tuple[Decimal, ...]:
-    """The two or three numbers of `120/80` and `120/80/65`; none where there are none."""
+    """Parse `120/80` or `120/80/65` into its numbers. Return an empty tuple for a missing value."""
     text = unicodedata.normalize("NFKC", cell).strip()
     if text.casefold() in MISSING or text.startswith("#"):
         return ()
     found = _PAIR.fullmatch(text)
     if found is None:
-        raise ValueError(f"{text[:40]!r} is no blood pressure such as 120/80")
+        raise ValueError(f"{text[:40]!r} is not a blood pressure such as 120/80")
     return tuple(Decimal(one) for one in found.groups() if one)
 
 
-# --- days -----------------------------------------------------------------------------------------------------------
+# --- dates ------------------------------------------------------------------------------------------------------------
 
 
 def is_since_1970(cell: str) -> bool:
-    """Whether a cell counts seconds or milliseconds, as telephones write times."""
+    """Return whether a cell is a Unix time in seconds or milliseconds, as phone apps write it."""
     return _SINCE_1970.fullmatch(cell.strip()) is not None
 
 
 def parts_of_time(cell: str) -> tuple[str, str] | None:
-    """The day in a cell, and the time of the day or nothing, both as they are written; None where it has no day."""
+    """Split a cell into its date text and its optional time text, or return None if it has no date."""
     text = cell.strip()
     if is_since_1970(text):
         counted = Decimal(text) / (1 if text[10:11] in ("", ".") else 1_000)

@@ -1,6 +1,6 @@
-"""What the columns of a table hold, by how people name them: `glucose_mg_dl`, `SYS`, `Blutzucker (mmol/L)`.
+"""Infer a column's measurement and unit from headings such as `glucose_mg_dl`, `SYS` or `Blutzucker (mmol/L)`.
 
-A column without a unit may still have only one: at 95 mmol/L of glucose nobody writes tables any more.
+A missing unit can often be inferred from the values: a glucose level of 95 is plausible only in mg/dL.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ PAIRS: Final = {
     frozenset(("peak", "flow")): measurements.PEAK_FLOW,
     frozenset(("mass", "index")): measurements.MASS_INDEX,
 }
-"""Two words that mean something only together."""
+"""Pairs of words that identify a measurement only in combination."""
 BOTH_PRESSURES: Final = frozenset(("blutdruck", "bp", "pressure", "rr", "tension"))
-"""Columns with 120/80."""
+"""Headings of columns that hold both pressures, such as 120/80."""
 DAYS: Final = frozenset(("date", "datum", "day", "fecha", "jour", "tag"))
 TIMES: Final = frozenset(
     (
@@ -69,7 +69,7 @@ ALIVE: Final = {
     "[degF]": (77, 113),
     "K": (298, 318),
 }
-"""Between which numbers the middle one of a person's readings can lie, in each unit."""
+"""The physiologically plausible range of a patient's median reading, by unit."""
 
 _WORD: Final = re.compile(r"[^\W_]+|%|°[cf]", re.IGNORECASE)
 _IN_BRACKETS: Final = re.compile(r"[(\[]([^()\[\]]+)[)\]]")
@@ -79,7 +79,7 @@ _ORDER: Final = {word: place for place, word in enumerate(_KNOWN)}
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """`kind` is None for what is not known here, or where `is_both`: then it holds blood pressures such as 120/80."""
+    """A value column. `kind` is None if the measurement is unknown, or if `is_both` marks pressures such as 120/80."""
 
     place: int
     name: str
@@ -89,8 +89,7 @@ class Column:
 
     @property
     def order(self) -> int:
-        """Its place among the values of a reading, wherever it stands in the table: what was measured in the blood
-        comes before what a sensor made of it."""
+        """The column's sort key within a reading, regardless of table order. Blood values precede sensor estimates."""
         return min((_ORDER[word] for word in _words(self.name) if word in _ORDER), default=len(_ORDER))
 
 
@@ -99,7 +98,7 @@ def _words(name: str) -> list[str]:
 
 
 def column_of(place: int, name: str, unit: str) -> Column:
-    """What a column holds by its name; `unit` stands in a row below it, or is nothing."""
+    """Infer a column's measurement and unit from its heading. `unit` comes from a units row and may be empty."""
     words, bracketed = _words(name), _IN_BRACKETS.search(name)
     units = [
         unit,
@@ -115,12 +114,12 @@ def column_of(place: int, name: str, unit: str) -> Column:
 
 
 def is_called(name: str, words: frozenset[str]) -> bool:
-    """Whether a column's name has one of some words."""
+    """Return whether a column heading contains one of the words."""
     return not words.isdisjoint(_words(name))
 
 
 def unit_by_numbers(kind: Kind, numbers: Sequence[Decimal]) -> str:
-    """The only unit in which somebody with these readings lives; nothing where there are two."""
+    """Return the only unit in which these readings are physiologically plausible, or an empty string if unclear."""
     if len(kind.scale.units.keys() - {"1"}) < 2 or not numbers:
         return kind.scale.usual
     middle = median(numbers)

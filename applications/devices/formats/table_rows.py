@@ -17,7 +17,7 @@ from consilium.formats import SAMPLE_ROWS, TITLE_ROWS_MAX, Row, csv_reader, type
 
 TABLE_BYTES_MAX: Final = 32 * 1024 * 1024
 NO_UNIT: Final = frozenset(("", "-", "--", "n/a", "none", "unit", "units", "einheit"))
-"""What stands in a row of units where a column has none."""
+"""The contents of a units-row cell for a column without a unit."""
 TOTALS: Final = frozenset(
     (
         "average",
@@ -38,7 +38,7 @@ TOTALS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """`units` stand in a row of their own below the names, or are nothing."""
+    """A parsed table. `units` is the optional row of units below the headings."""
 
     names: Sequence[str]
     units: Sequence[str]
@@ -47,7 +47,7 @@ class Table:
 
 
 def table_of(raw: bytes) -> Table:
-    """The table in a file. Raises Refused `devices.bad_document`, `devices.bad_table`, `devices.too_many`."""
+    """Parse a file into a table. Raises `devices.bad_document`, `devices.bad_table` or `devices.too_many`."""
     if len(raw) > TABLE_BYTES_MAX:
         raise BAD_DOCUMENT(f"{len(raw)} bytes; the limit is {TABLE_BYTES_MAX}")
     try:
@@ -71,32 +71,30 @@ def table_of(raw: bytes) -> Table:
 
 
 def _header(rows: Sequence[Row]) -> int:
-    """Which row names the columns: the last above the first row with a time and a number, but for a row of units."""
+    """Return the index of the header: the last row above the first data row, skipping a row of units."""
     for place, (_, row) in enumerate(rows[: TITLE_ROWS_MAX + SAMPLE_ROWS]):
         if not (any(map(parts_of_time, row)) and any(map(is_number, row))):
             continue
         above = place - 1
         while above >= 0 and len(rows[above][1]) == len(row) and any(map(parts_of_time, rows[above][1])):
-            above -= 1  # rows of data may have no number
+            above -= 1  # a data row may have no number
         if above > 0 and _are_units(rows[above][1]):
             above -= 1
         if above < 0 or sum(bool(cell) for cell in rows[above][1]) < 2:
-            raise BAD_TABLE("no row names the columns: write one above, such as time,glucose_mg_dl")
+            raise BAD_TABLE("the table has no header row: add one, such as time,glucose_mg_dl")
         return above
     serial = next((cell for _, row in rows[:SAMPLE_ROWS] for cell in row if typed_dates.is_serial(cell)), "")
-    said = (
-        f"; {serial!r} may be one in a spreadsheet's own count: format its column as a date" if serial else ""
-    )
+    said = f"; {serial!r} may be a spreadsheet date serial: format its column as a date" if serial else ""
     raise BAD_TABLE(f"no row has a time and a number, such as 2026-03-02 08:00,95{said}")
 
 
 def _are_units(row: Sequence[str]) -> bool:
-    """Whether a row says in which unit each column is."""
+    """Return whether a row contains only units."""
     return all(ucum(cell.strip(" ()[]")) in UNITS or cell.casefold() in NO_UNIT for cell in row)
 
 
 def _without_totals(rows: Sequence[Row]) -> Sequence[Row]:
-    """What a spreadsheet adds below is no reading."""
+    """Drop summary rows, such as totals and averages, from the end of a table."""
     end = len(rows)
     while end and any(cell.strip(" :").casefold() in TOTALS for cell in rows[end - 1][1]):
         end -= 1

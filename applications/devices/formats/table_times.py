@@ -1,7 +1,7 @@
-"""The times of a table's rows: a day with its time in one cell or two, in the order in which clocks ran.
+"""Parse the time of each table row from one date-time column, or from a date column and a time column.
 
-Without a zone they are those of the patient's place. In the night when clocks go back an hour comes twice: what stands
-later was taken later.
+Times without a zone are in the patient's time zone. When daylight saving time ends and an hour repeats, the order
+of the rows decides which occurrence is meant.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ SPAN: Final = timedelta(days=1)
 
 
 def is_clock(cell: str) -> bool:
-    """Whether a cell has the time of a day alone."""
+    """Return whether a cell contains only a time of day."""
     try:
         typed_dates.parse_clock(cell.strip())
     except ValueError:
@@ -30,7 +30,7 @@ def is_clock(cell: str) -> bool:
 
 
 def time_in(text: str) -> date | datetime:
-    """A time that stands by itself, written as in a table. Raises ValueError with the reason."""
+    """Parse a single date or date-time in a table notation. Raises ValueError with the reason."""
     day, clock = _parts(text)
     return _together(typed_dates.parse_day(day, window=typed_dates.THIS_CENTURY), clock)
 
@@ -38,8 +38,7 @@ def time_in(text: str) -> date | datetime:
 def times_in(
     rows: Sequence[Row], day_at: int, clock_at: int | None, zone: tzinfo
 ) -> list[tuple[int, int | None]]:
-    """When each row was taken; of one that has its day alone, also when that ends. Raises Refused
-    `devices.bad_table`."""
+    """Return each row's time and, for a date without a time, the end of that day. Raises `devices.bad_table`."""
     found = list(_read(rows, day_at, clock_at))
     times: list[tuple[int, int | None]] = []
     is_newest_first = len(found) > 1 and _naive(found[0]) > _naive(found[-1])
@@ -86,7 +85,7 @@ def _read(rows: Sequence[Row], day_at: int, clock_at: int | None) -> Iterator[da
 def _parts(cell: str) -> tuple[str, str]:
     found = parts_of_time(cell)
     if found is None:
-        raise ValueError(f"{cell[:40]!r} is no time: write 2026-03-02 08:00")
+        raise ValueError(f"{cell[:40]!r} is not a time: write 2026-03-02 08:00")
     return found
 
 

@@ -1,7 +1,7 @@
-"""A table with a column of times and columns of values, as devices export and people keep it.
+"""Read a table with a time column and value columns, as exported by a device or kept by hand.
 
-Each row is a reading. A table has no counter, so a reading's number is its place: real sensors give thousands of rows
-the time of an earlier one.
+Each row is a reading. Its sequence number is its row position, because tables have no counter and real sensors
+repeat timestamps across thousands of rows.
 """
 
 from __future__ import annotations
@@ -39,16 +39,17 @@ from consilium.applications.devices.model.readings import WORD_CHARS_MAX, Conten
 from consilium.applications.devices.model.units import ucum
 
 BEATS_APART_MS: Final = 200
-"""What is told more often than a heart can beat is no pulse, but the signal from which one is made."""
+"""A pulse column that is sampled faster than a heart can beat is treated as a raw pulse wave."""
 LOOKED_AT_ROWS: Final = 100
 
 Cell = tuple[Value, ...]
 
 
 def read_table(raw: bytes, zone: tzinfo, device: Names = ()) -> Contents:
-    """All rows. `zone` is the patient's, for times without one; `device` took them.
+    """Read every row as a reading of `device`. `zone` is the patient's time zone, used for times without one.
 
-    Raises Refused `devices.bad_document`, `devices.bad_table`, `devices.wrong_unit`, `devices.too_many`.
+    Raises:
+        Refused: `devices.bad_document`, `devices.bad_table`, `devices.wrong_unit` or `devices.too_many`.
     """
     table = table_of(raw)
     day_at, clock_at = _time_columns(table)
@@ -89,7 +90,7 @@ def read_table(raw: bytes, zone: tzinfo, device: Names = ()) -> Contents:
 
 
 def _time_columns(table: Table) -> tuple[int, int | None]:
-    """Where the day stands, and where the time of the day, if that has a column of its own."""
+    """Return the index of the date column, and of the time column if it is separate."""
     width = len(table.names)
     row = next((row for _, row in table.rows if any(map(parts_of_time, row[:width]))), ())
     dated = [place for place, cell in enumerate(row[:width]) if parts_of_time(cell)]
@@ -114,7 +115,7 @@ def _texts(table: Table, column: Column) -> list[str]:
 
 
 def _cells(table: Table, column: Column) -> list[Cell]:
-    """The values of a column, row by row; nothing for an empty cell. Equal cells share theirs: there are few."""
+    """Return a column's values row by row, with none for an empty cell. Each distinct text is parsed once."""
     texts = _texts(table, column)
     try:
         sign = decimal_sign(texts, table.separator)
@@ -146,7 +147,7 @@ def _unit(column: Column, numbers: Sequence[Decimal | None]) -> str:
     unit = unit_by_numbers(column.kind, [one for one in numbers if one is not None])
     if not unit:
         spoken = column.kind.scale.spoken()
-        raise BAD_TABLE(f"column {column.name!r} does not say its unit: add {spoken} to its name")
+        raise BAD_TABLE(f"column {column.name!r} has no unit: add {spoken} to its name")
     return unit
 
 
@@ -155,12 +156,12 @@ def _value(column: Column, number: Decimal | None, unit: str, bound: str) -> Val
 
 
 def _blank(column: Column) -> Cell:
-    """Of a row with a time and nothing beside it: the sensor had no value."""
+    """Return the missing value for a row that has only a time."""
     return (Value(kind=_names(column, column.unit), number=None, unit=column.unit),)
 
 
 def _names(column: Column, unit: str) -> Names:
-    """With the column's own name: a table may have the blood's glucose beside the sensor's."""
+    """Return a column's codes plus its heading, which distinguishes blood glucose from sensor glucose in one table."""
     own = f"|{column.name}"[:WORD_CHARS_MAX]
     return (*column.kind.names(unit), own) if column.kind else (own,)
 

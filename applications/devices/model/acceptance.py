@@ -1,12 +1,11 @@
-"""What becomes of a reading that comes in: whose it is, when it was taken, and what is wrong with it.
+"""Decide whether to accept an incoming reading, which patient it belongs to, and when it was taken.
 
-A reading is known by its device, the run of that device's counter, and its number there. The same again counts once;
-the same number with another value is shown beside the first, which counts until somebody decides. Whose reading it is,
-says who had the device when it was taken, not when it arrived. Where a gateway noted the device's clock, the
-difference corrects the time; what would lie in the future all the same is refused, and not moved: a guessed time is
-worse than none.
+A reading is identified by its device, the run of the device's counter, and its sequence number. A duplicate counts
+once. A different value under the same number is shown with the first, which remains the one that counts. A reading
+belongs to the patient who had the device when it was taken, not when it arrived. A gateway's clock comparison
+corrects the time. A reading that is still in the future is rejected, because a guessed time is worse than none.
 
-Pure: what is known of the device comes in, and what to write goes out. The book does both.
+These functions are pure. The local database supplies the device's state and stores the outcome.
 """
 
 from __future__ import annotations
@@ -28,23 +27,23 @@ from consilium.contracts.api import GENERAL, Refusal
 from consilium.ledger.api import Tag, codec
 
 LATE_MS: Final = 60 * MINUTE_MS
-"""What arrives so long after it was taken is late: whoever waited for it has waited in vain."""
+"""A reading that arrives more than this long after it was taken is marked as late."""
 AHEAD_MS: Final = MINUTE_MS
-"""So far two clocks may differ without anybody's fault. What was taken later than that has a wrong time."""
+"""The tolerated clock skew. A reading further in the future has a wrong time."""
 PROMPT_MS: Final = 10 * MINUTE_MS
-"""What arrives so soon after it was taken, by the device's own clock, shows that the clock is right."""
+"""A reading that arrives within this time of its own timestamp shows that the device's clock is right."""
 BEGAN_ANEW_MS: Final = 365 * 24 * 60 * MINUTE_MS
-"""Clocks that lost their time begin with 1970: what seems to be taken in that year has no time."""
+"""A reset clock restarts in 1970, so a reading dated in that year is treated as having no time."""
 RUNS_OF_A_MEMORY: Final = 1 << 32
-"""More than any device has batteries: so far the runs after a memory was emptied are from those before."""
+"""The spacing between run numbers before and after a memory is cleared. It exceeds any real number of resets."""
 UNCOUNTED: Final = -1
-"""The run of readings whose format has no counter."""
+"""The run number of readings whose format has no counter."""
 
 _NAMED: Final = Tag("devices/reading")
 
 
 class Verdict(StrEnum):
-    """What became of a reading."""
+    """The result of processing a reading."""
 
     KEPT = "kept"
     REPEATED = "repeated"
@@ -53,8 +52,11 @@ class Verdict(StrEnum):
 
 
 class Binding(NamedTuple):
-    """Who had a device from when until when (exclusive). `is_cleared` says that its memory was emptied before, and
-    `sensitivity` of which class (`contracts.kernel.classes`) what it measures is."""
+    """The assignment of a device to a patient, with an exclusive end.
+
+    `is_cleared` means that the device's memory was cleared beforehand. `sensitivity` is the sensitivity category of
+    its readings (`contracts.kernel.classes`).
+    """
 
     person: bytes
     since_ms: int
@@ -63,21 +65,25 @@ class Binding(NamedTuple):
     sensitivity: int = GENERAL
 
     def holds(self, time_ms: int) -> bool:
-        """Whether the device was theirs at that time."""
+        """Return whether the assignment covers this time."""
         return self.since_ms <= time_ms and (self.until_ms is None or time_ms < self.until_ms)
 
 
 class Clock(NamedTuple):
-    """By how much the times of a device are to be moved. None: it has lost its clock, and they mean nothing.
-    `is_noted` says that a gateway has compared it with its own."""
+    """The correction for a device's times, or None if its clock was lost and its times are meaningless.
+
+    `is_noted` means that a gateway has compared the clock with its own.
+    """
 
     moved_ms: int | None = 0
     is_noted: bool = False
 
 
 class Run(NamedTuple):
-    """What is known of one run of a device's counter: its newest number, when that was taken, and by which clock.
-    `is_proven` says that a reading came at once: by this clock, times can be relied on."""
+    """The state of one run of a device's counter: its highest number, that reading's time, and the clock correction.
+
+    `is_proven` means that a reading arrived promptly, so the clock is reliable.
+    """
 
     newest: int
     newest_ms: int
@@ -86,7 +92,7 @@ class Run(NamedTuple):
 
 
 class Known(NamedTuple):
-    """A device as the book has it. `run` is the newest run of its counter."""
+    """The stored state of a device. `run` is the latest run of its counter."""
 
     bindings: Sequence[Binding] = ()
     revoked_ms: int | None = None
@@ -95,38 +101,43 @@ class Known(NamedTuple):
 
 
 class Shelf(Protocol):
-    """What is known of one device, for `take`."""
+    """The queries about one device that `take` needs."""
 
     known: Known
 
     def run(self, run: int) -> Run | None:
-        """A run of its counter; None before its first reading."""
+        """Return the state of a run, or None before its first reading."""
         ...
 
     def before(self, place: Place) -> Sequence[Reading]:
-        """What was kept under a number: the reading that counts, and those that contradict it."""
+        """Return the readings stored under a number: the accepted one and any that conflict with it."""
         ...
 
     def whose(self, place: Place) -> bytes | None:
-        """In whose chart the reading is that counts under a number."""
+        """Return the patient of the accepted reading under a number."""
         ...
 
     def beside(self, place: Place, minute: int) -> tuple[int, int] | None:
-        """When the readings before and after a number were taken, as far as they were kept (0 where there is none
-        before). None where no later number had come by the end of that minute."""
+        """Return the times of the stored readings before and after a number, using 0 if there is none before.
+
+        Return None if no later number had arrived by the end of `minute`.
+        """
         ...
 
 
 class Place(NamedTuple):
-    """Where a reading belongs: a run, and the number there."""
+    """A reading's position in its device's sequence: a run and a number."""
 
     run: int
     number: int
 
 
 class Outcome(NamedTuple):
-    """What became of a reading. `moment_ms` is when it was taken, by the gateway's clock; where nobody can know that,
-    it is when it arrived, and `is_timed` is False. `holder` is whose it is, where it was kept."""
+    """The result of processing a reading. `holder` is its assignment, if it was accepted.
+
+    `moment_ms` is the measurement time by the gateway's clock. If that is unknown, it is the arrival time and
+    `is_timed` is False.
+    """
 
     verdict: Verdict
     place: Place
@@ -140,22 +151,24 @@ class Outcome(NamedTuple):
 
 
 def clock_of(note: ClockNote) -> Clock:
-    """What follows from a gateway's note."""
+    """Derive the clock correction from a gateway's clock comparison."""
     moved_ms = None if note.device_ms is None else note.gateway_ms - note.device_ms
     return Clock(moved_ms, is_noted=True)
 
 
 def run_told(run: int) -> int:
-    """As the device counts its runs, of which it may have told the same before its memory was emptied."""
+    """Return the device's own run number, without the offset that is added when its memory is cleared."""
     return run if run == UNCOUNTED else run % RUNS_OF_A_MEMORY
 
 
 def take(
     reading: Reading, arrived_ms: int, shelf: Shelf, heard_ms: int | None = None
 ) -> tuple[Outcome, Run | None]:
-    """What becomes of a reading, and what is known of its run afterwards. It came here at `heard_ms`, and `arrived_ms`
-    is what its sender says of that: an app may well say what the device's own clock shows. So whose it is, and whether
-    that clock is right, is never told by it."""
+    """Process a reading, and return its outcome and the new state of its run.
+
+    `heard_ms` is when this gateway received it. `arrived_ms` is the sender's claim, which may just repeat the
+    device's clock, so it is not trusted to establish the patient or the clock's accuracy.
+    """
     heard_ms = arrived_ms if heard_ms is None else heard_ms
     known = shelf.known
     place = _place_of(reading, heard_ms, known)
@@ -175,14 +188,13 @@ def _decide(
     run: Run | None,
     before: Sequence[Reading],
 ) -> Outcome:
-    """What becomes of a reading that belongs to `place`, in a run of which `run` is known. `before` are those that were
-    kept there: the one that counts, and those that contradict it."""
+    """Decide the outcome of a reading at `place`. `before` holds the readings already stored there."""
     known = shelf.known
     clock = known.clock
     if reading.corrected:
         clock = Clock(is_noted=True)
     elif run is not None and known.run is not None and place.run < known.run:
-        clock = run.clock  # whatever was noted since is about the clock of a later run
+        clock = run.clock  # later clock comparisons apply to a later run
     moment_ms, is_timed = _moment(reading, arrived_ms, clock)
     found = Outcome(Verdict.REFUSED, place, moment_ms, clock, is_timed)
     holder = next((one for one in known.bindings if one.holds(moment_ms)), None)
@@ -211,7 +223,7 @@ def _decide(
 
 
 def _run_after(outcome: Outcome, heard_ms: int, run: Run | None) -> Run | None:
-    """What is known of a run with one reading more. One that was refused says nothing of the others."""
+    """Return a run's state after this reading. A rejected reading changes nothing."""
     if outcome.verdict is Verdict.REFUSED:
         return run
     is_prompt = _is_prompt(outcome, heard_ms)
@@ -223,8 +235,11 @@ def _run_after(outcome: Outcome, heard_ms: int, run: Run | None) -> Run | None:
 
 
 def _place_of(reading: Reading, heard_ms: int, known: Known) -> Place:
-    """Where a reading belongs, unless its counter began anew. One without a number has a place of its own. A memory
-    that was emptied may begin to count as it did before."""
+    """Return a reading's position, assuming that its counter has not restarted.
+
+    A reading without a number gets a position from its hash. Clearing the memory starts a new range of runs,
+    because the device may then reuse its numbers.
+    """
     if reading.number is None:
         told = reading.names or (reading.taken_ms, reading.values)
         digest = _NAMED.digest(codec.encode(told))
@@ -238,8 +253,10 @@ def _place_of(reading: Reading, heard_ms: int, known: Known) -> Place:
 def _began_anew(
     reading: Reading, arrived_ms: int, known: Known, run: Run | None, before: Sequence[Reading]
 ) -> bool:
-    """Whether the counter began anew, where the format has no runs and does not say so: the number goes back, and the
-    time goes on. `run` is the newest one, and `before` what it has under this number."""
+    """Detect a counter restart in a format without runs: the number goes back while the time advances.
+
+    `run` is the latest run, and `before` holds its readings under this number.
+    """
     if run is None or reading.run or reading.number is None or reading.number > run.newest:
         return False
     moment_ms, is_timed = _moment(reading, arrived_ms, known.clock)
@@ -250,20 +267,24 @@ def _began_anew(
 
 
 def same_values(first: Sequence[Value], second: Sequence[Value]) -> bool:
-    """Whether two readings say the same, each perhaps in the units of its country."""
+    """Return whether two readings have the same values, allowing for different units."""
     return first == second or (
-        len(first) == len(second) and all(map(_same, first, second))  # each device tells them in one order
+        # a device always sends its values in the same order
+        len(first) == len(second) and all(map(_same, first, second))
     )
 
 
 def _refused(found: Outcome, why: Refusal) -> Outcome:
-    """It is not raised: what is refused keeps back nothing that came with it."""
+    """Record a rejection in the outcome. It is not raised, so the rest of the batch is still processed."""
     return found._replace(refusal=why)
 
 
 def _is_certain(found: Outcome, heard_ms: int, holder: Binding, shelf: Shelf, run: Run | None) -> bool:
-    """Whether it can be nobody else's. A device that was handed on could else write into the old chart what it measures
-    on the new patient, or into the new one what its memory has of the old."""
+    """Return whether the reading can only belong to `holder`.
+
+    Without this check, a reassigned device could write the new patient's readings into the previous patient's
+    chart, or the reverse.
+    """
     others = [one for one in shelf.known.bindings if one.person != holder.person and one.since_ms <= heard_ms]
     if not others:
         return True
@@ -279,15 +300,18 @@ def _is_certain(found: Outcome, heard_ms: int, holder: Binding, shelf: Shelf, ru
         return False
     is_older = run is not None and found.place.run != UNCOUNTED and found.place.number < run.newest
     if is_older and shelf.beside(found.place, holder.since_ms // MINUTE_MS - 1) is not None:
-        return False  # a later number had come before they got the device
+        return False  # a later number had already arrived before this assignment began
     is_proven = run is not None and run.is_proven and not _went_back(found, run)
     return found.clock.is_noted or is_proven or _is_prompt(found, heard_ms)
 
 
 def _was_followed(found: Outcome, handed_ms: int, shelf: Shelf, run: Run | None) -> bool:
-    """Whether a reading was taken before somebody else got the device, as its counter tells: a later number had come by
-    then, and the counter has gone on since. No clock tells that. One that stood still is set right before the device
-    sends, and what it measured meanwhile has a time at which somebody else had it."""
+    """Return whether the counter proves that a reading was taken before the device was reassigned.
+
+    That requires a later number to have arrived by then, and the counter to have advanced since. Timestamps cannot
+    prove it: if a stopped clock is corrected before the device sends, its readings carry a time in the previous
+    assignment.
+    """
     if run is None or found.place.run == UNCOUNTED or run.newest_ms < handed_ms:
         return False
     beside = shelf.beside(found.place, handed_ms // MINUTE_MS)
@@ -295,12 +319,12 @@ def _was_followed(found: Outcome, handed_ms: int, shelf: Shelf, run: Run | None)
 
 
 def _is_prompt(found: Outcome, heard_ms: int) -> bool:
-    """Whether it came at once, by the device's own clock."""
+    """Return whether the reading arrived within PROMPT_MS of its timestamp."""
     return found.is_timed and abs(heard_ms - found.moment_ms) <= PROMPT_MS
 
 
 def _went_back(found: Outcome, run: Run) -> bool:
-    """Whether the number goes on and the time goes back: somebody set the clock."""
+    """Return whether the number advanced while the time went back, which means that the clock was changed."""
     return found.place.number > run.newest and found.moment_ms < run.newest_ms - AHEAD_MS
 
 
@@ -317,7 +341,7 @@ def _same(first: Value, second: Value) -> bool:
 
 
 def _moment(reading: Reading, arrived_ms: int, clock: Clock) -> tuple[int, bool]:
-    """When a reading was taken, and whether that is known."""
+    """Return the corrected measurement time and True, or the arrival time and False if it is unknown."""
     if reading.taken_ms is None or not reading.clock_known or clock.moved_ms is None:
         return arrived_ms, False
     moment_ms = reading.taken_ms + clock.moved_ms

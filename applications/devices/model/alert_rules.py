@@ -1,11 +1,11 @@
-"""Rules for what needs a look, as a nurse writes them down and as a program reads them: the same sentence.
+"""Parse and evaluate alert rules, which nurses write as plain sentences.
 
     oxygen saturation below 90 % in three readings in a row
     systolic blood pressure above 180 mmHg or diastolic blood pressure above 120 mmHg
     no blood glucose for 12 hours
 
-A rule compares in its own unit, whatever the device tells. What it does not understand it refuses: half a rule would be
-worse than none.
+Readings are converted to the rule's unit before comparison. A sentence that is not fully understood is rejected,
+because a partly applied rule is worse than none.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from consilium.applications.devices.model.readings import Reading, Value
 
 RULE_CHARS_MAX: Final = 400
 ROW_MAX: Final = 50
-"""So many readings in a row a rule may want."""
+"""The maximum number of consecutive readings that a rule can require."""
 RULES_KEPT_MAX: Final = 1_024
 
 _COUNTS: Final = [
@@ -78,7 +78,7 @@ _SILENCE: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """So many readings in a row lie beyond a number, or on it where `is_included`."""
+    """A threshold rule: `row` consecutive readings are beyond `number`, or equal to it if `is_included`."""
 
     text: str
     kind: Kind
@@ -89,7 +89,7 @@ class Limit:
     row: int
 
     def is_met(self, reading: Reading) -> bool | None:
-        """Whether a reading lies beyond; None where it says nothing of this."""
+        """Return whether a reading crosses the threshold, or None if it has no comparable value."""
         for value in reading.values if reading.counts or _off_scale(reading) else ():
             if kind_of(value.kind) is self.kind:
                 return self._is_beyond(value)
@@ -108,7 +108,7 @@ class Limit:
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """Nothing came for so long: no reading of a kind, or none at all."""
+    """A missing-data rule: no reading of `kind`, or of any kind if None, has arrived for `after_ms`."""
 
     text: str
     kind: Kind | None
@@ -119,7 +119,7 @@ Rule = Limit | Silence
 
 
 def read_rules(texts: Sequence[str]) -> list[Rule]:
-    """The rules that people wrote, one or more to a text. Raises Refused `devices.bad_rule`."""
+    """Parse rule sentences, each of which may join several rules with `or`. Raises `devices.bad_rule`."""
     return [rule for text in texts for rule in _read(" ".join(text.split()))]
 
 
@@ -142,7 +142,7 @@ def _one(text: str) -> Rule:
     kind, than = _kind(limit["what"], text), limit["than"]
     unit = units.ucum(limit["unit"].strip()) or kind.scale.usual
     if unit not in kind.scale.units:
-        raise BAD_RULE(f"{text[:100]!r}: {kind.title.lower()} is told in {kind.scale.spoken()}")
+        raise BAD_RULE(f"{text[:100]!r}: {kind.title.lower()} is measured in {kind.scale.spoken()}")
     count = limit["count"] or limit["row"]
     return Limit(
         text=text,
@@ -156,7 +156,7 @@ def _one(text: str) -> Rule:
 
 
 def kind_called(words: str) -> Kind | None:
-    """What people mean by some words, such as `blood sugar` or `SpO2`."""
+    """Return the measurement type for a common name such as `blood sugar` or `SpO2`, or None."""
     return _WORDS.get(" ".join(words.lower().split()).removeprefix("the ").removeprefix("a "))
 
 
@@ -164,7 +164,7 @@ def _kind(what: str, text: str) -> Kind:
     found = kind_called(what)
     if found is None:
         known = ", ".join(one.title.lower() for one in KINDS)
-        raise BAD_RULE(f"{text[:100]!r}: {what[:40]!r} is not known; known are {known}")
+        raise BAD_RULE(f"{text[:100]!r}: {what[:40]!r} is not known; the measurements are {known}")
     return found
 
 
@@ -173,7 +173,7 @@ def _count(word: str, text: str, most: int = 9_999) -> int:
         return _COUNTS.index(word) + 1
     count = int(word) if re.fullmatch("[0-9]{1,4}", word) else 0
     if not 0 < count <= most:
-        raise BAD_RULE(f"{text[:100]!r}: {word[:40]!r} is no count from 1 to {most}")
+        raise BAD_RULE(f"{text[:100]!r}: {word[:40]!r} is not a count from 1 to {most}")
     return count
 
 

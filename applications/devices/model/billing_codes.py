@@ -1,10 +1,9 @@
-"""How many days of a month had readings, and which code remote monitoring is paid by in the United States.
+"""Count the days with readings in a billing period and choose the US CPT code for remote monitoring.
 
-A day counts once, however many readings it has, and it is the day on the patient's calendar. Readings that were
-cancelled, or had no value, measured nothing.
+Each day in the patient's time zone counts once. Cancelled readings and readings without a value do not count.
 
-Sources: AMA, CPT 2026: 99454, device supply with data on 16 to 30 days of a 30-day period; 99445, on 2 to 15 days, from
-2026 on. One of them is paid, and not both.
+Source: AMA, CPT 2026. Code 99454 covers device supply with data on 16 to 30 days of a 30-day period, and 99445
+(from 2026) covers 2 to 15 days. Only one of them is payable.
 """
 
 from __future__ import annotations
@@ -27,20 +26,20 @@ Code = Literal["99445", "99454", "none"]
 
 @dataclass(frozen=True, slots=True)
 class Payable:
-    """The days with readings, and the code for them."""
+    """The days with readings in a billing period, and the resulting CPT code."""
 
     days: tuple[date, ...]
     code: Code
 
 
 def payable(readings: Iterable[Reading], first: date, zone: tzinfo) -> Payable:
-    """Of the 30 days that begin with `first`, by the calendar of the patient's place."""
+    """Return the billable days and CPT code for the 30 days from `first`, in the patient's time zone."""
     moments = (one.moment_ms for one in readings if one.counts)
     return payable_days((day_of(one, zone) for one in moments if one is not None), first)
 
 
 def payable_days(days: Iterable[date], first: date) -> Payable:
-    """The same for days that are known already."""
+    """Return the billable days and CPT code for the 30 days from `first`, given the days with readings."""
     found = tuple(sorted({day for day in days if first <= day < first + PERIOD}))
     if len(found) >= LONG_DAYS_MIN:
         return Payable(found, "99454")

@@ -1,8 +1,8 @@
-"""What a gateway took in, entry by entry, and the tree over the entries of a minute.
+"""The entries of a gateway's log, and the Merkle tree over the entries of each minute.
 
-Readings, clocks, who has which device, which devices are revoked, and for whom something is watched: all stand in one
-list, in the order in which they came. So a binding is fixed as a reading is, and nobody says afterwards that it was
-another. Each entry has a salt of its own, so that one can be shown without the others, and nobody guesses them.
+Readings, clock comparisons, assignments, revocations and monitoring changes share one log in arrival order, so an
+assignment is as tamper-evident as a reading. Each entry has its own salt, so one can be disclosed while the others
+remain unguessable.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ _OPENING: Final = Tag("devices/opening")
 
 
 class Came(codec.Wire, frozen=True, tag="reading"):
-    """A reading, with the time at which it arrived."""
+    """A log entry for a received reading, including its arrival time."""
 
     reading: Reading
 
 
 class Compared(codec.Wire, frozen=True, tag="clock"):
-    """A gateway compared a device's clock with its own."""
+    """A log entry for a comparison of a device's clock with the gateway's."""
 
     note: ClockNote
 
 
 class Bound(codec.Wire, frozen=True, tag="bound"):
-    """Somebody has a device from then until then (exclusive); said again with an end."""
+    """A log entry that assigns a device to a patient. A second entry adds the exclusive end time."""
 
     device: Names
     person: codec.Bytes16
@@ -49,14 +49,14 @@ class Bound(codec.Wire, frozen=True, tag="bound"):
 
 
 class Revoked(codec.Wire, frozen=True, tag="revoked"):
-    """What a device sends from then on counts for nothing. None: it was found, and counts again."""
+    """A log entry that revokes a device from `since_ms`, or reinstates it if that is None."""
 
     device: Names
     since_ms: codec.Uint | None
 
 
 class Watched(codec.Wire, frozen=True, tag="watched"):
-    """Somebody's readings are held against a plan's rules, or not any more."""
+    """A log entry that starts or stops monitoring a patient under a plan."""
 
     person: codec.Bytes16
     plan: codec.Bytes16
@@ -67,8 +67,10 @@ Entry: TypeAlias = Came | Compared | Bound | Revoked | Watched
 
 
 class Minutes(codec.Wire, frozen=True):
-    """Some minutes of a gateway, which it anchors together: from `first` to `last`, both included. They have the
-    entries up to number `end` that none before them has."""
+    """A range of minutes, `first` to `last` inclusive, that a gateway anchors with one root.
+
+    It covers the entries after the previous range, up to entry number `end`.
+    """
 
     first: codec.Uint
     last: codec.Uint
@@ -77,7 +79,7 @@ class Minutes(codec.Wire, frozen=True):
 
 
 class Shown(codec.Wire, frozen=True):
-    """An entry that is shown to somebody, and how it hangs in the tree of its minutes."""
+    """A disclosed log entry with its salt and its Merkle inclusion proof."""
 
     entry: Annotated[bytes, msgspec.Meta(max_length=ENTRY_BYTES_MAX)]
     salt: Annotated[bytes, msgspec.Meta(min_length=SALT_BYTES, max_length=SALT_BYTES)]
@@ -85,16 +87,15 @@ class Shown(codec.Wire, frozen=True):
 
 
 def read_entry(raw: bytes) -> Entry:
-    """An entry as it was kept."""
+    """Decode a stored log entry."""
     entry: Entry = codec.decode(raw, Entry, ENTRY_BYTES_MAX)  # type: ignore[arg-type]
     return entry
 
 
 def require_readable(came: Reading | ClockNote) -> None:
-    """Raises Refused `devices.bad_member` where something could be kept and not be read again, for a name is too long;
-    or where nobody could tell what sent it."""
+    """Raise `devices.bad_member` if the input names no device, or exceeds the limits for decoding it after storage."""
     if not any(name.strip() for name in came.device):
-        raise BAD_MEMBER("it does not say of which device it is")
+        raise BAD_MEMBER("it does not name its device")
     try:
         read_entry(codec.encode(Came(came) if isinstance(came, Reading) else Compared(came)))
     except Refused as refusal:
@@ -103,33 +104,33 @@ def require_readable(came: Reading | ClockNote) -> None:
 
 
 def reading_of(raw: bytes) -> Reading:
-    """The reading of an entry that is one."""
+    """Decode a log entry that must be a reading."""
     entry = read_entry(raw)
     if not isinstance(entry, Came):
-        raise Refused("codec.malformed", "this entry is no reading")
+        raise Refused("codec.malformed", "this entry is not a reading")
     return entry.reading
 
 
 def leaves(secret: bytes, first: int, last: int, numbered: Sequence[tuple[int, bytes]]) -> list[bytes]:
-    """The hashes of the leaves over entries, by their numbers. One comes first that hides whether there are any."""
+    """Return the leaf hashes for numbered entries. An extra first leaf hides whether there are any entries."""
     opening = _OPENING.digest(secret, first.to_bytes(8, "big"), last.to_bytes(8, "big"))
     return [merkle.leaf_hash(opening), *(_leaf(raw, _salt(secret, number)) for number, raw in numbered)]
 
 
 def root_of(hashes: Sequence[bytes]) -> Digest:
-    """The root over leaves."""
+    """Return the Merkle root of the leaf hashes."""
     return merkle.merkle_root_of_hashes(hashes)
 
 
 def show(secret: bytes, first: int, last: int, numbered: Sequence[tuple[int, bytes]], number: int) -> Shown:
-    """The entry of a number, for somebody who has the root. Raises ValueError where it is not among them."""
+    """Build the inclusion proof for the entry with this number. Raises ValueError if it is not in the range."""
     place = [one for one, _ in numbered].index(number)
     path = merkle.inclusion_proof_of_hashes(leaves(secret, first, last, numbered), place + 1)
     return Shown(numbered[place][1], _salt(secret, number), path)
 
 
 def hangs_under(shown: Shown, root: bytes) -> bool:
-    """Whether an entry came in within the minutes that have this root."""
+    """Verify that a disclosed entry is included under a root."""
     leaf, path = _leaf(shown.entry, shown.salt), shown.path
     return merkle.verify_inclusion(leaf, path.index, path.size, path.path, root)
 

@@ -1,6 +1,6 @@
-"""What is measured at home, by whatever code it goes: LOINC, IEEE 11073, or a word of Open mHealth.
+"""The supported measurement types, with their LOINC, IEEE 11073 and Open mHealth codes and their valid units.
 
-A value keeps the codes under which it came. Here stands which of them mean the same, and which units fit.
+A value keeps the codes with which it arrived. This module defines which codes are equivalent.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ SYSTEMS: Final = {
     IEEE: ("urn:oid:2.16.840.1.113883.6.24",),
     OPEN_MHEALTH: (),
 }
-"""How else documents name them, above all those that were made of CDA and HL7 v2."""
+"""Alternative URIs for each code system, used mainly by documents converted from CDA and HL7 v2."""
 DIGITS_MAX: Final = 20
 NAMES_KEPT_MAX: Final = 4_096
-"""So many combinations of codes are remembered."""
+"""The size of the cache of code lookups."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Kind:
-    """`codes` are those of LOINC, then those of IEEE 11073; the first of each says it in general."""
+    """A measurement type. The first code in `loinc` and in `ieee` is the most general one."""
 
     name: str
     title: str
@@ -39,16 +39,16 @@ class Kind:
     loinc: tuple[str, ...]
     ieee: tuple[str, ...] = ()
     word: str = ""
-    """Of Open mHealth."""
+    """The Open mHealth name."""
 
     def names(self, unit: str) -> Names:
-        """For a value that came without a code."""
+        """Return the default codes for a value in this unit that arrived without a code."""
         loinc = IN_MOLES if unit == "mmol/L" else self.loinc
         return tuple(f"{system}|{codes[0]}" for system, codes in ((LOINC, loinc), (IEEE, self.ieee)) if codes)
 
 
 IN_MOLES: Final = ("15074-8", "14749-6", "14743-9", "14771-0", "105272-9")
-"""LOINC has codes of their own for glucose in mmol/L."""
+"""The separate LOINC codes for glucose in mmol/L."""
 
 GLUCOSE: Final = Kind(
     "glucose",
@@ -124,7 +124,7 @@ FORCED_CAPACITY: Final = Kind(
 )
 CLOTTING: Final = Kind("inr", "INR", units.CLOTTING, ("46418-0", "34714-6", "6301-6"), ("160260",))
 SIGNAL: Final = Kind("signal", "Pulse wave", units.NUMBER, (), ("150452",))
-"""What a light sensor sees: its peaks are heartbeats, its numbers say nothing by themselves."""
+"""The raw optical (PPG) waveform. Its peaks are heartbeats, and its absolute values have no meaning."""
 
 KINDS: Final = (
     GLUCOSE,
@@ -146,7 +146,7 @@ KINDS: Final = (
     SIGNAL,
 )
 BY_NAME: Final = {one.name: one for one in KINDS}
-"""As commands take them."""
+"""The measurement types by the names that commands accept."""
 _BY_CODE: Final = {
     f"{system}|{code}": one
     for one in KINDS
@@ -158,12 +158,12 @@ _BY_CODE: Final = {
 
 @lru_cache(maxsize=NAMES_KEPT_MAX)
 def kind_of(names: Names) -> Kind | None:
-    """What a value measures, or None: a test solution in a glucose meter has a code of its own, and is no blood."""
+    """Return the measurement type for these codes, or None. A glucose control solution, for example, has no type."""
     return next((_BY_CODE[one] for one in names if one in _BY_CODE), None)
 
 
 def is_measurable(number: Decimal) -> bool:
-    """Whether a device could mean this number, and one can calculate with it."""
+    """Return whether a number is finite and within the supported magnitude and precision."""
     return (
         number.is_finite()
         and abs(number.adjusted()) < DIGITS_MAX
@@ -172,16 +172,21 @@ def is_measurable(number: Decimal) -> bool:
 
 
 def measured(names: Names, number: Decimal | None, unit: str, *, where: str, bound: str = "") -> Value:
-    """A value whose unit fits what was measured, as it was brought: no number is converted. `where` names it in
-    messages. Raises Refused `devices.wrong_unit`, `devices.bad_member`."""
+    """Build a value after checking that its unit suits the measurement. The number is not converted.
+
+    `where` identifies the value in error messages.
+
+    Raises:
+        Refused: `devices.wrong_unit` or `devices.bad_member`.
+    """
     kind, code = kind_of(names), units.ucum(unit)
     if kind is not None and number is not None and not is_measurable(number):
-        raise BAD_MEMBER(f"{where}: {str(number)[:40]} is no number of at most {DIGITS_MAX} digits")
+        raise BAD_MEMBER(f"{where}: {str(number)[:40]} is not a number of at most {DIGITS_MAX} digits")
     if kind is not None and code not in kind.scale.units:
         if code or len(kind.scale.units.keys() - {"1"}) > 1:
-            said = f"{code[:40]!r} is no unit" if code else "it has no unit"
+            said = f"{code[:40]!r} is not a unit" if code else "it has no unit"
             raise WRONG_UNIT(
-                f"{where}: {said} for {kind.title.lower()}, which is told in {kind.scale.spoken()}"
+                f"{where}: {said} for {kind.title.lower()}, which is measured in {kind.scale.spoken()}"
             )
         code = kind.scale.usual
     return Value(kind=names, number=number, unit=code, bound=bound)

@@ -1,10 +1,10 @@
-"""The pulse from the wave that a light sensor sees at the wrist or at a finger.
+"""Estimate the pulse rate from an optical (PPG) waveform recorded at the wrist or finger.
 
-A beat is where the wave stands above its own moving mean. How far above, the beats decide: that height counts which
-gives the steadiest intervals, so that the small second wave of each beat is not taken for another one. Intervals that
-differ from the mean by a third are a finger that moved, and are left out.
+A beat is a peak above the moving mean. The threshold that gives the steadiest intervals is chosen, so that the
+small second wave of a beat is not counted as another beat. Intervals that differ from the mean by about a third are
+discarded as motion artefacts.
 
-It is a number for looking at, not for a diagnosis: an irregular heart looks like a bad signal here.
+The result is not diagnostic: an arrhythmia looks like a poor signal to this method.
 
 Source: van Gent et al., "HeartPy: a novel heart rate algorithm for the analysis of noisy signals", Transportation
 Research Part F 66 (2019), section 2.
@@ -22,27 +22,29 @@ from typing import Final
 from consilium.applications.devices.model.series import Series, rounded
 
 WINDOW_S: Final = 0.75
-"""Over which the moving mean is taken: about one beat."""
+"""The window of the moving mean, which is about one beat."""
 HEIGHTS: Final = (0.05, 0.1, 0.15, 0.2, 0.25, 0.3, 0.4, 0.5, 0.6, 0.8, 1.0)
-"""Above the moving mean, as parts of the mean of all."""
+"""The candidate thresholds above the moving mean, as fractions of the overall mean."""
 PER_MINUTE: Final = (40, 180)
 DIFFERS: Final = 0.3
-"""By so much of the mean interval, or of a second if that is more, an interval may differ."""
+"""The allowed deviation of an interval, as a fraction of the mean interval or of one second, whichever is longer."""
 SAMPLES_A_SECOND_MIN: Final = 10
 SECONDS_MIN: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
 class Pulse:
-    """`steady` says how many percent of the intervals were used: below 80, look at the signal itself."""
+    """A pulse estimate. `steady` is the percentage of intervals used; below 80, inspect the waveform."""
 
     per_minute: Decimal
     steady: Decimal
 
 
 def pulse_of(series: Series) -> Pulse | None:
-    """The mean pulse; None where no height gives beats as a heart has them. Sensors write coarse times, so samples are
-    taken as evenly spaced."""
+    """Return the mean pulse, or None if no threshold gives a plausible heart rate.
+
+    Samples are assumed to be evenly spaced, because sensors write coarse timestamps.
+    """
     count = len(series.numbers)
     seconds = (series.times_ms[-1] - series.times_ms[0]) / 1000 if count else 0
     if seconds < SECONDS_MIN or count < SAMPLES_A_SECOND_MIN * seconds:
@@ -67,7 +69,7 @@ def pulse_of(series: Series) -> Pulse | None:
 
 
 def _above_mean(wave: Sequence[float], half: int) -> list[float]:
-    """How far each sample stands above the mean of those around it."""
+    """Return each sample's height above the moving mean."""
     sums, count = [0.0, *accumulate(wave)], len(wave)
     found = []
     for place, sample in enumerate(wave):
@@ -77,7 +79,7 @@ def _above_mean(wave: Sequence[float], half: int) -> list[float]:
 
 
 def _beats(wave: Sequence[float], above: Sequence[float], height: float) -> list[int]:
-    """Where the peak of each beat is."""
+    """Return the index of each beat's peak."""
     beats = []
     start: int | None = None
     for place, one in enumerate(above):

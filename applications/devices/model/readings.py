@@ -1,9 +1,9 @@
-"""A reading as a device took it, whichever format brought it here.
+"""The format-independent model of device readings.
 
-A reading is known by its device, the run of that device's counter, and its number there, and never by its time: a real
-sensor gives thousands of readings the time of an earlier one. A new battery begins a new run.
+A reading is identified by its device, the run of the device's counter, and its sequence number. Time is not an
+identifier, because real sensors repeat timestamps across thousands of readings. A battery change starts a new run.
 
-Times are milliseconds since 1970 (UTC). `taken_ms` is by the device's clock, `arrived_ms` by the gateway's.
+Times are Unix milliseconds. `taken_ms` uses the device's clock and `arrived_ms` the gateway's.
 """
 
 from __future__ import annotations
@@ -20,65 +20,74 @@ WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 16
 VALUES_MAX: Final = 64
 READINGS_MAX: Final = 250_000
-"""Of a file, at a time: three days with one each second."""
+"""The maximum number of readings in one file: about three days at one per second."""
 VOID: Final = frozenset({"cancelled", "entered-in-error", "registered", "trial"})
-"""The states of a reading that counts for nothing."""
+"""The statuses of readings that are excluded from all statistics."""
 
 Word = Annotated[str, msgspec.Meta(max_length=WORD_CHARS_MAX)]
 Names = Annotated[tuple[Word, ...], msgspec.Meta(max_length=NAMES_MAX)]
-"""By which a device or a kind of reading may be known: `system|value` of each identifier or coding."""
+"""The identifiers of a device or the codes of a measurement, each written as `system|value`."""
 
 
 class Value(codec.Wire, frozen=True, kw_only=True):
-    """One number of a reading: a blood pressure has two or three. `number` is None where the sensor had no value, and
-    `bound` is `<` or `>` where it only says that there is less or more than that."""
+    """One value of a reading; a blood pressure has two or three.
+
+    `number` is None if the sensor had no value. `bound` is `<` or `>` if the true value is below or above the
+    number.
+    """
 
     kind: Names
-    """What was measured: LOINC and IEEE 11073 codes, or a word of Open mHealth."""
+    """The measurement's LOINC and IEEE 11073 codes, or its Open mHealth name."""
     number: Decimal | None
     unit: Word
-    """As UCUM writes it."""
+    """A UCUM code."""
     bound: Word = ""
 
 
 class Reading(codec.Wire, frozen=True, kw_only=True):
-    """See the module. `clock_known` is False where the device had lost its clock: then only `arrived_ms` is certain."""
+    """One measurement by a device.
+
+    If `clock_known` is False, the device lost its time and only `arrived_ms` is reliable.
+    """
 
     device: Names
     run: Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)] = 0
     number: Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)] | None = None
-    """None where the format has no counter."""
+    """The sequence number, or None if the format has no counter."""
     gateway: Names = ()
     person: Names = ()
-    """Whom the document names. Whose reading it is, the binding says."""
+    """The person that the source document names. The device assignment, not this field, determines the patient."""
     taken_ms: codec.Uint | None
     until_ms: codec.Uint | None = None
-    """Of a reading that took some time."""
+    """The end of a measurement that covers a period."""
     arrived_ms: codec.Uint | None = None
     clock_known: bool = True
     values: Annotated[tuple[Value, ...], msgspec.Meta(max_length=VALUES_MAX)]
     status: Word = "final"
-    """As FHIR has it: one that was cancelled or entered in error stays, and counts for nothing. `trial` is one that
-    measured nobody."""
+    """The FHIR status, or `trial` for a test measurement. Readings with a status in VOID are kept but not counted."""
     names: Names = ()
-    """What its sender calls this very reading: with the time, they tell one without a number from the others."""
+    """The sender's identifiers for this reading, which distinguish readings that have no sequence number."""
     corrected: bool = False
-    """The gateway has moved `taken_ms` to its own clock already, as HL7's guide wants: no clock note moves it again."""
+    """Whether the sender already corrected `taken_ms` to its own clock (HL7 PHD), so that no further correction
+    applies.
+    """
 
     @property
     def counts(self) -> bool:
-        """Whether it is in counts, means and trends: it holds, and has a number."""
+        """Whether the reading is included in counts, means and trends: it is not void and has a number."""
         return self.status not in VOID and any(one.number is not None for one in self.values)
 
     @property
     def moment_ms(self) -> int | None:
-        """When it was taken; where the device had lost its clock, when it arrived."""
+        """The measurement time, or the arrival time if the device's clock was lost."""
         return self.taken_ms if self.clock_known and self.taken_ms is not None else self.arrived_ms
 
 
 class ClockNote(codec.Wire, frozen=True, kw_only=True):
-    """That a gateway compared a device's clock with its own: readings by the device's clock are corrected by the
-    difference. Without `device_ms` the device has lost its clock."""
+    """A gateway's comparison of a device's clock with its own. The difference corrects the device's readings.
+
+    `device_ms` is None if the device has lost its time.
+    """
 
     device: Names
     gateway: Names = ()
@@ -87,11 +96,11 @@ class ClockNote(codec.Wire, frozen=True, kw_only=True):
 
 
 class Device(codec.Wire, frozen=True, kw_only=True):
-    """A device or a gateway, as a document describes it."""
+    """A device or gateway as described in a source document."""
 
     names: Names
     types: Names = ()
-    """IEEE 11073 codes of what it is."""
+    """The device's IEEE 11073 type codes."""
     is_gateway: bool = False
     maker: Word = ""
     model: Word = ""
@@ -99,7 +108,7 @@ class Device(codec.Wire, frozen=True, kw_only=True):
 
 
 class DeviceUse(codec.Wire, frozen=True, kw_only=True):
-    """That somebody uses a device, as a document says. `until_ms` is None where nobody said an end."""
+    """A source document's statement that a person uses a device. `until_ms` is None if it gives no end."""
 
     device: Names
     person: Names
@@ -109,7 +118,7 @@ class DeviceUse(codec.Wire, frozen=True, kw_only=True):
 
 
 class Metric(codec.Wire, frozen=True, kw_only=True):
-    """What a device measures, in which unit, and when it was last calibrated."""
+    """A measurement that a device provides, with its unit and last calibration time."""
 
     names: Names
     device: Names
@@ -119,7 +128,7 @@ class Metric(codec.Wire, frozen=True, kw_only=True):
 
 
 class Remark(codec.Wire, frozen=True, kw_only=True):
-    """What a device says without a number: that its signal is poor, or that somebody had eaten."""
+    """Non-numeric information from a device, such as poor signal quality or a recent meal."""
 
     device: Names
     taken_ms: codec.Uint | None
@@ -129,7 +138,7 @@ class Remark(codec.Wire, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """All that a file has of devices, each in the file's order."""
+    """All device data read from a file, in file order."""
 
     readings: tuple[Reading, ...] = ()
     clocks: tuple[ClockNote, ...] = ()

@@ -1,7 +1,7 @@
-"""What is printed on a device, and how people type it.
+"""Match typed serial numbers against device identifiers.
 
-A device sends `urn:oid:1.2.840|SN-0812`. Its label has the end of that, and whoever reads it out types `sn 0812`. What
-differs in more than letter case, blanks and dashes is another device: `12` does not mean `112`.
+A device sends `urn:oid:1.2.840|SN-0812`, its label shows the last part, and a user may type `sn 0812`. Only case,
+spaces and dashes are ignored: `12` does not match `112`.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ _WORD: Final = re.compile(r"[^\W_]+")
 
 
 def printed(name: str) -> str:
-    """What stands on the device itself: documents put a system before it."""
+    """Return the serial number as printed on the device, without the identifier's system prefix."""
     return name.rpartition("|")[2]
 
 
 def folded(text: str) -> str:
-    """The same for all spellings. A dash between two digits stays: `1-12` is not `11-2`."""
+    """Normalise a serial number for comparison. A dash between digits is kept, because `1-12` is not `11-2`."""
     text = "".join(unicodedata.normalize("NFKC", text).casefold().split())
 
     def kept(found: re.Match[str]) -> str:
@@ -31,11 +31,11 @@ def folded(text: str) -> str:
 
 
 def is_same(name: str, typed: str) -> bool:
-    """Whether somebody means a device of this name by its serial number."""
+    """Return whether the typed text is the serial number of this identifier."""
     return folded(printed(name)) == folded(typed)
 
 
 def ends_so(name: str, typed: str) -> bool:
-    """Whether whole words at the end of a name are what somebody typed."""
+    """Return whether the typed text matches whole words at the end of an identifier."""
     meant = folded(typed)
     return any(folded(name[word.start() :]) == meant for word in _WORD.finditer(name))

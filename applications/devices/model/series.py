@@ -1,10 +1,10 @@
-"""What many readings of one kind say together: gaps, shares of a range, a trend or none.
+"""Statistics for a series of readings of one type: gaps, time in range and trend.
 
     pressure = series_of(readings, SYSTOLIC)
     overview(pressure, ZoneInfo("Europe/Berlin"), target=(90, 135)).trend
 
-A series is in one unit and in the order of time. What was cancelled is not in it, and a try without a value is counted
-apart. Nothing is filled in: between two readings with a gap between them nobody knows anything.
+A series has one unit and is in time order. Cancelled readings are excluded, and attempts without a value are
+counted separately. Gaps are never interpolated.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ from consilium.applications.devices.model.timestamps import QUARTER_MS
 from consilium.formats import day_of
 
 GAP_INTERVALS: Final = 3
-"""So many of a series' own intervals may pass between two readings before something is missing."""
+"""A pause longer than this many typical intervals is a gap."""
 GAP_MS_MIN: Final = 1_000
-"""Clocks of sensors are coarse: less is none."""
+"""The shortest possible gap, because sensor clocks are coarse."""
 TREND_DAYS_MIN: Final = 14
 TREND_SPANS_MAX: Final = 200
-"""A longer series is compared by weeks or months instead of days."""
+"""A series with more days than this is grouped into longer spans for the trend test."""
 CERTAIN: Final = 2.58
-"""Standard deviations: by chance alone a trend shows once in a hundred series."""
+"""The significance threshold in standard deviations, which gives a 1% false-positive rate."""
 SENSOR_ENDS: Final = {
     "mg/dL": ((Decimal(35), Decimal(40)), (Decimal(400), Decimal(600))),
     "g/L": ((Decimal("0.35"), Decimal("0.4")), (Decimal(4), Decimal(6))),
     "mmol/L": ((Decimal("1.9"), Decimal("2.2")), (Decimal("22.2"), Decimal("33.3"))),
 }
-"""Where the scales of glucose sensors end, below and above: beyond that they repeat their last number."""
+"""The typical lower and upper limits of glucose sensors. Beyond its limit, a sensor repeats the limit value."""
 
 
 Trend = Literal["falls", "none", "rises", "too short"]
@@ -47,8 +47,11 @@ Trend = Literal["falls", "none", "rises", "too short"]
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """`times_ms` and `numbers` go together. `off_low` and `off_high` are when a reading lay beyond the device's scale,
-    without a number. `missing` tries had no value at all."""
+    """Readings of one type in one unit, as the parallel sequences `times_ms` and `numbers`.
+
+    `off_low` and `off_high` are the times of readings outside the device's range. `missing` counts attempts without
+    any value.
+    """
 
     kind: Kind | None
     unit: str
@@ -60,26 +63,26 @@ class Series:
 
     @property
     def readings(self) -> int:
-        """All that say something."""
+        """The number of readings, including those outside the device's range."""
         return len(self.numbers) + len(self.off_low) + len(self.off_high)
 
 
 @dataclass(frozen=True, slots=True)
 class Shares:
-    """How many readings lie below, within and above a range, and in percent."""
+    """The number of readings below, within and above a range."""
 
     below: int
     within: int
     above: int
 
     def percent(self, part: int) -> Decimal:
-        """Of all, to one place behind the point."""
+        """Return `part` as a percentage of all readings, to one decimal place."""
         return rounded(Decimal(100 * part) / max(1, self.below + self.within + self.above))
 
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """`lowest` and `highest` are only a bound where the sensor shows the same for all beyond."""
+    """Summary statistics of a series. `or_less` and `or_more` mark an extreme that is only the sensor's limit."""
 
     readings: int
     missing: int
@@ -95,8 +98,10 @@ class Overview:
 
 
 def series_of(readings: Iterable[Reading], kind: Kind, unit: str = "", column: str = "") -> Series:
-    """The readings of a kind, in a unit or that of most. Of several values in a reading the first counts, or that of a
-    table's `column`."""
+    """Build the series for one measurement type, in `unit` or else in the most common unit.
+
+    If a reading has several such values, use the one from the table `column`, or else the first.
+    """
     found: list[tuple[int, Value]] = []
     for reading in readings:
         moment_ms = reading.moment_ms
@@ -130,7 +135,7 @@ def series_of(readings: Iterable[Reading], kind: Kind, unit: str = "", column: s
 def overview(
     series: Series, zone: tzinfo, target: tuple[Decimal | int, Decimal | int] | None = None
 ) -> Overview:
-    """All that is told of a series. `zone` is the patient's, `target` the range in which readings should lie."""
+    """Summarise a series. `zone` is the patient's time zone and `target` the target range."""
     numbers = series.numbers
     return Overview(
         readings=series.readings,
@@ -148,7 +153,7 @@ def overview(
 
 
 def between(series: Series, since_ms: int, until_ms: int) -> Series:
-    """The part from one time to before another. `missing` is of the whole."""
+    """Return the part of a series from `since_ms` to before `until_ms`. `missing` still refers to the whole series."""
     first, last = bisect_left(series.times_ms, since_ms), bisect_left(series.times_ms, until_ms)
     return replace(
         series,
@@ -160,12 +165,12 @@ def between(series: Series, since_ms: int, until_ms: int) -> Series:
 
 
 def rounded(number: Decimal) -> Decimal:
-    """To one place behind the point."""
+    """Round to one decimal place."""
     return number.quantize(Decimal("0.1"), ROUND_HALF_UP)
 
 
 def shares(series: Series, low: Decimal | int, high: Decimal | int) -> Shares:
-    """How many readings lie in a range, both ends of which belong to it."""
+    """Count the readings below, within and above an inclusive range."""
     below = sum(one < low for one in series.numbers)
     above = sum(one > high for one in series.numbers)
     within = len(series.numbers) - below - above
@@ -173,31 +178,35 @@ def shares(series: Series, low: Decimal | int, high: Decimal | int) -> Shares:
 
 
 def interval_ms(series: Series) -> float:
-    """The usual time between two readings; 0 where there are not two."""
+    """Return the median interval between readings, or 0 if there are fewer than two distinct times."""
     apart = [after - before for before, after in pairwise(_all_times(series)) if after != before]
     return median(apart) if apart else 0
 
 
 def gaps(series: Series, longer_than_ms: float | None = None) -> list[tuple[int, int]]:
-    """Where readings are missing: the last before and the first after, further apart than a few intervals of the series
-    itself, or than this."""
+    """Return the reading times on either side of each gap.
+
+    A gap is a pause longer than `longer_than_ms`, which defaults to GAP_INTERVALS typical intervals.
+    """
     limit = max(GAP_INTERVALS * interval_ms(series), GAP_MS_MIN) if longer_than_ms is None else longer_than_ms
     return [(before, after) for before, after in pairwise(_all_times(series)) if after - before > limit]
 
 
 def repeated_times(series: Series) -> int:
-    """How many readings have the time of an earlier one."""
+    """Count the readings that repeat an earlier reading's timestamp."""
     return len(series.times_ms) - len(set(series.times_ms))
 
 
 def days(series: Series, zone: tzinfo) -> set[date]:
-    """The days with readings, where the patient is."""
+    """Return the dates that have readings, in the patient's time zone."""
     return set(_days_of(_all_times(series), zone))
 
 
 def trend(series: Series, zone: tzinfo) -> Trend:
-    """Whether the readings rise or fall over weeks: the means of days are compared, each with each (Mann and Kendall),
-    and the change must be greater than what lies between one day and the next anyway."""
+    """Detect a rising or falling trend with the Mann-Kendall test on daily means.
+
+    The total change must also exceed the normal day-to-day scatter.
+    """
     by_day: dict[date, list[float]] = defaultdict(list)
     for day, number in zip(_days_of(series.times_ms, zone), series.numbers, strict=True):
         by_day[day].append(float(number))
@@ -220,7 +229,7 @@ def trend(series: Series, zone: tzinfo) -> Trend:
     return "rises" if change > 0 else "falls"
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _all_times(series: Series) -> Sequence[int]:
@@ -230,7 +239,7 @@ def _all_times(series: Series) -> Sequence[int]:
 
 
 def _repeats_end(series: Series, side: int) -> bool:
-    """Whether the sensor shows the same number for all that is lower, or higher."""
+    """Return whether a glucose sensor repeats its lower (`side` 0) or upper (1) limit value."""
     if series.kind is not GLUCOSE or not series.numbers:
         return False
     last = (min, max)[side](series.numbers)
@@ -239,7 +248,7 @@ def _repeats_end(series: Series, side: int) -> bool:
 
 
 def _days_of(times_ms: Iterable[int], zone: tzinfo) -> Iterator[date]:
-    """The day of each time. All of a quarter of an hour are on one day, wherever that is."""
+    """Yield the date of each time. Dates are cached per quarter hour, which never spans midnight in any zone."""
     known: dict[int, date] = {}
     for time_ms in times_ms:
         quarter = time_ms // QUARTER_MS

@@ -1,6 +1,6 @@
-"""Times as documents write them, in milliseconds since 1970.
+"""Convert between document timestamps and Unix milliseconds.
 
-A day, a month or a year is no moment but a span: a reading that has only its day was taken some time within it.
+A day, month or year is a span: a reading that has only a date was taken at some time within it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ day_of: Final = dates.day_of
 
 
 def at(moment: datetime, zone: tzinfo) -> int:
-    """A time of the clock, in `zone` where it does not say its own. Raises ValueError for a year that is a slip."""
+    """Convert a datetime to Unix milliseconds, using `zone` if it is naive.
+
+    Raises ValueError for an implausible year.
+    """
     if moment.year not in YEARS:
         raise ValueError(f"the year must be from {YEARS[0]} to {YEARS[-1]}")
     return dates.to_ms(moment, zone)
@@ -31,21 +34,25 @@ def moment(text: str, zone: tzinfo = UTC) -> int:
 
 
 def shown_by_a_clock(moment: datetime, zone: tzinfo) -> int | None:
-    """What a device's clock shows, however wrong that is: a note of it may set it right. None where it shows no time
-    that can be counted from 1970. In that year a clock has begun anew, and knows no zone."""
+    """Convert a device's clock time without checking plausibility, because a clock comparison may correct it.
+
+    Return None for a time before 1970. A time in 1970 comes from a reset clock and is read as UTC.
+    """
     found = dates.to_ms(moment.replace(tzinfo=UTC) if moment.year <= dates.EPOCH.year else moment, zone)
     return found if found >= 0 else None
 
 
 def span(text: str, zone: tzinfo) -> tuple[int, int | None]:
-    """A time as FHIR writes it: the moment alone; or where a day, a month or a year begins and ends in `zone`. Raises
-    ValueError."""
+    """Parse a FHIR time into an instant and None, or into the start and end of a day, month or year in `zone`.
+
+    Raises ValueError if the text is invalid.
+    """
     found = dates.parse(text)
     if found.has_time and found.start.tzinfo is None:
-        raise ValueError("no time with a zone: write 2026-03-02T08:00:00Z")
+        raise ValueError("the time has no zone: write 2026-03-02T08:00:00Z")
     return at(found.start, zone), None if found.has_time else found.span_ms(zone)[1]
 
 
 def written(time_ms: int, zone: tzinfo = UTC) -> str:
-    """As FHIR writes it."""
+    """Format Unix milliseconds as a FHIR instant."""
     return dates.format_instant(time_ms, zone, "milliseconds" if time_ms % SECOND_MS else "seconds")

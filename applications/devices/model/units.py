@@ -1,8 +1,8 @@
-"""Units in which things are measured at home, as UCUM writes them, and what a number is in another one.
+"""The UCUM units of home measurements, and conversions between them.
 
-Conversions are exact: fractions, of the values that UCUM and the definition of a mole give. What people compare is
-rounded as is usual in that unit, or 10.0 mmol/L of glucose would lie above a range that ends at 180 mg/dL, although
-every guideline means the same by both.
+Conversions use exact fractions from UCUM and molar masses. Values for comparison are rounded to the target unit's
+usual precision. Otherwise 10.0 mmol/L of glucose would exceed a limit of 180 mg/dL, although guidelines treat them
+as equal.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from types import MappingProxyType
 from typing import Final
 
 WRITTEN_KEPT_MAX: Final = 1_024
-"""So many ways of writing a unit are remembered."""
+"""The size of the cache of unit spellings."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unit:
-    """`number * factor + offset` is the number in the first unit of its scale. `places` are usual behind the point."""
+    """A unit's conversion, `number * factor + offset`, to its scale's first unit, and its usual decimal `places`."""
 
     factor: Fraction
     places: int
@@ -32,22 +32,25 @@ class Unit:
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """Units that tell the same in other numbers, the usual one first."""
+    """A set of mutually convertible units, with the default unit first."""
 
     units: Mapping[str, Unit]
 
     @property
     def usual(self) -> str:
-        """The first one."""
+        """The default unit."""
         return next(iter(self.units))
 
     def exactly(self, number: Decimal, unit: str, wanted: str) -> Fraction:
-        """A number of one unit in another. Raises KeyError for units of another scale."""
+        """Convert a number exactly between two units. Raises KeyError if a unit is not on this scale."""
         source, target = self.units[unit], self.units[wanted]
         return (Fraction(number) * source.factor + source.offset - target.offset) / target.factor
 
     def told(self, number: Decimal, unit: str, wanted: str) -> Decimal:
-        """The same as people tell it: rounded as is usual there; untouched where it is in that unit already."""
+        """Convert a number and round it to the target unit's usual precision.
+
+        A number in that unit is returned as is.
+        """
         if unit == wanted:
             return number
         exact = self.exactly(number, unit, wanted)
@@ -55,7 +58,7 @@ class Scale:
         return (Decimal(exact.numerator) / exact.denominator).quantize(places, ROUND_HALF_EVEN)
 
     def spoken(self) -> str:
-        """The units, for messages."""
+        """List the scale's units for use in a message."""
         return " or ".join(shown(one) for one in self.units)
 
 
@@ -149,7 +152,7 @@ _WRITTEN: Final[Mapping[str, str]] = {
     "{INR}": "{inr} inr",
     "{steps}": "{steps} step steps schritte {steps}/d steps/d steps/day",
 }
-"""How people and Open mHealth write each unit, in small letters and without spaces."""
+"""The common and Open mHealth spellings of each unit, in lower case and without spaces."""
 _IEEE: Final = {
     "262656": "1",
     "262688": "%",
@@ -175,23 +178,23 @@ _IEEE: Final = {
     "266866": "mmol/L",
     "268192": "Cel",
 }
-"""Units by their number in IEEE 11073: 4 * 65536 and the term."""
+"""Units by their IEEE 11073 code, which is 4 * 65536 plus the term code."""
 _UCUM: Final = _IEEE | {written: code for code, known in _WRITTEN.items() for written in known.split()}
 UNITS: Final = frozenset(_WRITTEN)
-"""All that are known here."""
+"""The UCUM codes of all supported units."""
 _ANNOTATION: Final = re.compile(r"\{[^{}]*\}|[{}]")
 
 
 def shown(unit: str) -> str:
-    """A unit as people read it."""
+    """Return a unit's display form."""
     return _SHOWN.get(unit, unit)
 
 
 @lru_cache(maxsize=WRITTEN_KEPT_MAX)
 def ucum(written: str) -> str:
-    """The UCUM code of a unit, however it is written; what is not known here stays as it is."""
+    """Return the UCUM code for any known spelling of a unit, or the text itself if it is unknown."""
     text = "".join(unicodedata.normalize("NFKC", written).casefold().split())
     known = _UCUM.get(text.strip("."))
     if known is None and "{" in text:
-        known = _UCUM.get(_ANNOTATION.sub("", text))  # `{beat}/min` counts beats, and is `/min`
+        known = _UCUM.get(_ANNOTATION.sub("", text))  # UCUM annotations are ignored: `{beat}/min` is `/min`
     return known or written.strip()

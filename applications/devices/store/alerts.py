@@ -1,7 +1,7 @@
-"""What needs a look, from the book: functions for `Book.ask` and `Book.change`.
+"""Monitoring plans and alerts in the local database: functions for `Book.ask` and `Book.change`.
 
-The ledger knows that somebody is to look, and whose turn it is. Whom it is about, and why, stands here. One thing is
-flagged once: as long as somebody is to look at it, and for the readings that made them look, nobody is asked again.
+The ledger records only that an alert exists and whose turn it is. The patient and the rule are stored here. Alerts
+are deduplicated: a rule does not fire again while its alert is open, or for the readings that already triggered it.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from consilium.ledger.api import codec
 
 BY_HAND: Final = "somebody asked for it"
 LOOKED_BACK: Final = 400
-"""So many readings are gone through for the last one of a kind."""
+"""The maximum number of neighbouring readings searched when evaluating a rule."""
 
 State = Literal["answered", "closed", "due", "flagged"]
-"""`due`: the ledger does not know it yet."""
+"""An alert's state. `due` means that it has not yet been submitted to the ledger."""
 
 
 class At(NamedTuple):
-    """Where a reading stands among a person's: readings of one moment are told apart by their numbers."""
+    """A reading's sort position for one patient. The run and number order readings with the same time."""
 
     moment_ms: int
     run: int
@@ -41,8 +41,7 @@ END: Final = At(codec.UINT_MAX, 0, 0)
 
 
 class Plan(NamedTuple):
-    """A plan by the name that people gave it. `id` is its name on the ledger; `salt` and `rules` make the digest
-    there."""
+    """A named monitoring plan. `id` is its ledger id, and `salt` and `rules` produce its ledger digest."""
 
     name: str
     id: bytes
@@ -53,7 +52,7 @@ class Plan(NamedTuple):
 
 
 class Look(NamedTuple):
-    """Something that needs a look: whose, by which rule of which plan, and from when to when its readings are."""
+    """An alert with its patient, plan and rule, and the period of the readings that triggered it."""
 
     id: bytes
     person: bytes
@@ -69,24 +68,24 @@ class Look(NamedTuple):
     note: str
 
 
-# --- plans and for whom they are --------------------------------------------------------------------------------------
+# --- plans and monitored patients -------------------------------------------------------------------------------------
 
 
 def keep_plan(file: sqlite3.Connection, plan: Plan) -> None:
-    """A plan that the ledger has."""
+    """Store a plan that has been recorded on the ledger."""
     row = (*plan[:4], codec.encode(list(plan.responders)), plan.minutes)
     file.execute("INSERT OR REPLACE INTO plans VALUES (?, ?, ?, ?, ?, ?)", row)
 
 
 def drop_plan(file: sqlite3.Connection, name: str) -> None:
-    """A plan that ended; nobody is watched by it any more, nor asked for what the ledger has not heard of."""
+    """Delete an ended plan, stop monitoring its patients, and close its alerts that are not yet on the ledger."""
     file.execute("UPDATE looks SET state = 'closed' WHERE plan = ? AND state = 'due'", (name,))
     file.execute("DELETE FROM watches WHERE plan = ?", (name,))
     file.execute("DELETE FROM plans WHERE name = ?", (name,))
 
 
 def plans(file: sqlite3.Connection) -> list[Plan]:
-    """All that stand, in the order of their names."""
+    """Return the active plans, sorted by name."""
     found = file.execute("SELECT * FROM plans ORDER BY name")
     return [
         Plan(name, id_, salt, rules, codec.decode(responders, list[codec.Bytes16], 1_024), minutes)
@@ -95,7 +94,7 @@ def plans(file: sqlite3.Connection) -> list[Plan]:
 
 
 def plan_of(file: sqlite3.Connection, name: str) -> Plan:
-    """One of them. Raises Refused `devices.unknown_name`."""
+    """Return the plan with this name. Raises `devices.unknown_name` if there is none."""
     found = next((one for one in plans(file) if one.name == name), None)
     if found is None:
         raise UNKNOWN_NAME(name)
@@ -103,7 +102,7 @@ def plan_of(file: sqlite3.Connection, name: str) -> Plan:
 
 
 def watch(file: sqlite3.Connection, who: bytes, plan: str, now_ms: int, *, is_on: bool = True) -> None:
-    """From now on somebody's readings are held against a plan's rules, or not any more."""
+    """Start or stop monitoring a patient under a plan."""
     known, person = plan_of(file, plan), person_of(file, who)
     if is_on:
         file.execute("INSERT OR IGNORE INTO watches VALUES (?, ?, ?)", (person, plan, now_ms))
@@ -113,13 +112,13 @@ def watch(file: sqlite3.Connection, who: bytes, plan: str, now_ms: int, *, is_on
 
 
 def watched(file: sqlite3.Connection) -> list[tuple[bytes, str]]:
-    """For whom which plan is followed."""
+    """Return every pair of monitored patient and plan name."""
     asked = "SELECT who, plan FROM watches JOIN people ON people.id = person ORDER BY plan, who"
     return [(who, plan) for who, plan in file.execute(asked)]
 
 
 def rules_by_person(file: sqlite3.Connection) -> dict[int, list[tuple[str, Rule]]]:
-    """The rules that hold for each person, with the plans that have them."""
+    """Return the rules that apply to each patient, with their plan names."""
     rules = {
         one.name: [(one.name, rule) for rule in read_rules(one.rules.splitlines())] for one in plans(file)
     }
@@ -129,11 +128,11 @@ def rules_by_person(file: sqlite3.Connection) -> dict[int, list[tuple[str, Rule]
     return found
 
 
-# --- finding what needs a look ----------------------------------------------------------------------------------------
+# --- detecting alerts -------------------------------------------------------------------------------------------------
 
 
 def hold_against(file: sqlite3.Connection, person: int, plan: str, limit: Limit, at: At) -> None:
-    """A reading that stands there lies beyond a limit: note it where there are enough of them in a row."""
+    """Create an alert if the reading at `at`, which crosses the threshold, completes enough consecutive readings."""
     after_ms = _looked_until(file, person, plan, limit.text)
     if after_ms is None or at.moment_ms <= after_ms:
         return
@@ -148,7 +147,7 @@ def hold_against(file: sqlite3.Connection, person: int, plan: str, limit: Limit,
 
 
 def hold_against_silence(file: sqlite3.Connection, now_ms: int) -> None:
-    """Note whose devices have been silent for too long, by the rules that say how long that is."""
+    """Create alerts for patients whose devices have been silent for longer than a missing-data rule allows."""
     asked = """SELECT person, MIN(since_ms) FROM bindings
         WHERE since_ms <= ?1 AND (until_ms IS NULL OR until_ms > ?1) GROUP BY person"""
     given_ms = dict(file.execute(asked, (now_ms,)))
@@ -161,8 +160,11 @@ def hold_against_silence(file: sqlite3.Connection, now_ms: int) -> None:
 def _silence(
     file: sqlite3.Connection, person: int, plan: str, rule: Silence, given_ms: int, now_ms: int
 ) -> None:
-    """Nothing came since the last reading, or since somebody looked because of that: then they are asked again. Before
-    they were given a device nothing could come."""
+    """Create an alert if the patient's silence has lasted too long.
+
+    Silence is measured from the latest of the last reading, the previous alert, the start of monitoring and the
+    device assignment.
+    """
     (since_ms,) = file.execute(
         "SELECT since_ms FROM watches WHERE person = ? AND plan = ?", (person, plan)
     ).fetchone()
@@ -177,7 +179,7 @@ def _silence(
 
 
 def _times(file: sqlite3.Connection, person: int, rule: Silence) -> Iterator[int]:
-    """When somebody's readings were taken that the rule waits for, the newest first."""
+    """Yield the times of the patient's readings that match a missing-data rule, newest first."""
     for moment_ms, raw in _near(file, person, END, later=False):
         values = reading_of(raw).values
         if rule.kind is None or any(kind_of(one.kind) is rule.kind for one in values):
@@ -187,7 +189,7 @@ def _times(file: sqlite3.Connection, person: int, rule: Silence) -> Iterator[int
 def _in_a_row(
     file: sqlite3.Connection, person: int, limit: Limit, at: At, after_ms: int, *, later: bool
 ) -> Iterator[int]:
-    """When the readings beside one were taken that lie beyond the limit too, up to the first that does not."""
+    """Yield the times of adjacent readings that also cross the threshold, stopping at the first that does not."""
     for one_ms, raw in _near(file, person, at, later=later):
         met = limit.is_met(reading_of(raw))
         if met is False or one_ms <= after_ms:
@@ -197,7 +199,7 @@ def _in_a_row(
 
 
 def _near(file: sqlite3.Connection, person: int, at: At, *, later: bool) -> list[tuple[int, bytes]]:
-    """Somebody's readings behind a place, or before it: the nearest first."""
+    """Return a patient's readings after or before a position, nearest first."""
     sign, order = (">", "") if later else ("<", "DESC")
     asked = f"""SELECT moment_ms, raw FROM readings JOIN entries ON entries.number = entry
         WHERE person = ? AND (moment_ms, run, readings.number) {sign} (?, ?, ?)
@@ -207,7 +209,7 @@ def _near(file: sqlite3.Connection, person: int, at: At, *, later: bool) -> list
 
 
 def _looked_until(file: sqlite3.Connection, person: int, plan: str, rule: str) -> int | None:
-    """Up to when somebody has looked at a person's readings for a rule; None while somebody is to."""
+    """Return the end of the last period alerted for this patient and rule, or None while an alert is open."""
     asked = (
         "SELECT MAX(last_ms), SUM(state != 'closed') FROM looks WHERE person = ? AND plan = ? AND rule = ?"
     )
@@ -216,7 +218,7 @@ def _looked_until(file: sqlite3.Connection, person: int, plan: str, rule: str) -
 
 
 def ask_for(file: sqlite3.Connection, who: bytes, plan: str, now_ms: int) -> bytes:
-    """Somebody wants a look to be taken at a patient. Returns its id."""
+    """Create a manual alert for a patient and return its id."""
     return _note(file, person_of(file, who), plan, BY_HAND, now_ms, now_ms, GENERAL)
 
 
@@ -230,7 +232,7 @@ def _note(
     return look
 
 
-# --- what became of it ------------------------------------------------------------------------------------------------
+# --- alert state ------------------------------------------------------------------------------------------------------
 
 
 _LOOKS: Final = """SELECT looks.id, who, plan, rule, first_ms, looks.last_ms, state, flagged_ms, answered_by,
@@ -238,45 +240,47 @@ _LOOKS: Final = """SELECT looks.id, who, plan, rule, first_ms, looks.last_ms, st
 
 
 def waiting(file: sqlite3.Connection) -> list[Look]:
-    """What waits for somebody, or is looked at, the oldest first."""
+    """Return the alerts that are not closed, oldest first."""
     found = file.execute(f"{_LOOKS} WHERE state != 'closed' ORDER BY looks.rowid")
     return [Look._make(row) for row in found]
 
 
 def has_due(file: sqlite3.Connection) -> bool:
-    """Whether the ledger is still to hear of something."""
+    """Return whether any alert still has to be submitted to the ledger."""
     return file.execute("SELECT 1 FROM looks WHERE state = 'due' LIMIT 1").fetchone() is not None
 
 
 def looks_of(
     file: sqlite3.Connection, person: int, since_ms: int, until_ms: int, sensitivity: int | None = None
 ) -> list[Look]:
-    """What needed a look in somebody's readings of a time, the oldest first."""
+    """Return a patient's alerts whose last reading falls in a period, oldest first."""
     asked = f"""{_LOOKS} WHERE person = ?1 AND looks.last_ms >= ?2 AND looks.last_ms < ?3
         AND (?4 IS NULL OR sensitivity = ?4) ORDER BY looks.rowid"""
     return [Look._make(row) for row in file.execute(asked, (person, since_ms, until_ms, sensitivity))]
 
 
 def draw_anew(file: sqlite3.Connection, look: bytes) -> None:
-    """Somebody else has taken the id of a look that the ledger does not know yet: it gets another."""
+    """Give an unsubmitted alert a new random id, because its id is already used on the ledger."""
     file.execute("UPDATE looks SET id = ? WHERE id = ? AND state = 'due'", (token_bytes(ID_BYTES), look))
 
 
 def flagged(file: sqlite3.Connection, look: bytes, flagged_ms: int) -> None:
-    """The ledger knows of it."""
+    """Record that an alert is now on the ledger."""
     said = "UPDATE looks SET state = 'flagged', flagged_ms = ? WHERE id = ? AND state = 'due'"
     file.execute(said, (flagged_ms, look))
 
 
 def answered(file: sqlite3.Connection, look: bytes, who: bytes, time_ms: int) -> None:
-    """Somebody looks at it."""
+    """Record that a responder has acknowledged an alert."""
     said = "UPDATE looks SET state = 'answered', answered_by = ?, answered_ms = ? WHERE id = ? AND state != 'closed'"
     file.execute(said, (who, time_ms, look))
 
 
 def closed(file: sqlite3.Connection, look: bytes, time_ms: int, note: str = "") -> None:
-    """Nobody needs to look at it any more. That goes into the chart of the day that it is about, with all other days of
-    the coming night: a correction soon after a look would say on the chain whom it was about."""
+    """Close an alert and schedule the affected daily record for the next nightly batch.
+
+    An immediate correction of the record would let observers of the chain link the alert to the patient.
+    """
     said = """UPDATE looks SET state = 'closed', closed_ms = COALESCE(closed_ms, ?1),
         note = CASE ?2 WHEN '' THEN note ELSE ?2 END WHERE id = ?3"""
     file.execute(said, (time_ms, note, look))
@@ -286,27 +290,27 @@ def closed(file: sqlite3.Connection, look: bytes, time_ms: int, note: str = "") 
     mark_for_the_night(file, Day(person, days.number(last_ms), sensitivity), time_ms, days)
 
 
-# --- what others ask --------------------------------------------------------------------------------------------------
+# --- alerts from other institutions -----------------------------------------------------------------------------------
 
 
 def cursor_of(file: sqlite3.Connection, subject: bytes) -> str | None:
-    """Up to where the ledger was looked through for what somebody is asked."""
+    """Return the stored event position up to which a responder's alerts have been read from the ledger."""
     found = file.execute("SELECT cursor FROM seen WHERE subject = ?", (subject,)).fetchone()
     return None if found is None else str(found[0])
 
 
 def keep_asked(file: sqlite3.Connection, subject: bytes, named: Sequence[bytes], cursor: str) -> None:
-    """Others ask somebody to look at these; what this institution asks for itself is known already."""
+    """Store the ids of other institutions' alerts for a responder, and the new event position."""
     file.execute("INSERT OR REPLACE INTO seen VALUES (?, ?)", (subject, cursor))
     said = "INSERT OR IGNORE INTO asked SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM looks WHERE id = ?1)"
     file.executemany(said, [(one,) for one in named])
 
 
 def asked(file: sqlite3.Connection) -> list[bytes]:
-    """What others ask for, as far as it was not closed when it was looked at last."""
+    """Return the ids of other institutions' alerts that were open when last checked."""
     return [look for (look,) in file.execute("SELECT look FROM asked ORDER BY rowid")]
 
 
 def drop_asked(file: sqlite3.Connection, named: Sequence[bytes]) -> None:
-    """These are closed."""
+    """Remove other institutions' alerts that have been closed."""
     file.executemany("DELETE FROM asked WHERE look = ?", [(one,) for one in named])

@@ -1,6 +1,6 @@
-"""Who has which device, as rows of the book: functions for `Book.ask` and `Book.change`.
+"""Devices and their assignments to patients in the local database: functions for `Book.ask` and `Book.change`.
 
-Whatever is said here stands as an entry too, beside the readings, and is anchored with them.
+Every change is also appended to the gateway's log and anchored together with the readings.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from consilium.contracts.api import GENERAL
 from consilium.ledger.api import codec
 
 NEAR_MAX: Final = 5
-"""So many that may be meant are named."""
+"""The maximum number of similar serial numbers to suggest."""
 NEAR_CHARS: Final = 3
-"""Fewer are at the end of many serial numbers by chance."""
+"""The minimum length of a suffix match. Shorter ones occur by chance."""
 
 _KEPT: Final = "SELECT run, readings.number, nth, moment_ms, person, sensitivity FROM readings"
 
 
 class Held(NamedTuple):
-    """A device, and who has it. `person` is None where nobody does; `heard_ms` is when it last sent something."""
+    """A device and its current patient, or None if it is unassigned. `heard_ms` is when it last sent data."""
 
     device: int
     name: str
@@ -46,22 +46,22 @@ class Held(NamedTuple):
 
     @property
     def quiet_ms(self) -> int:
-        """Since when nothing has come: what it sent before they had it was of somebody else."""
+        """When the device's silence began: its last contact or the start of this assignment, whichever is later."""
         return max(self.heard_ms or 0, self.since_ms or 0)
 
 
 def append(file: sqlite3.Connection, entry: Entry, now_ms: int) -> int:
-    """One entry more, in the minute in which it came. Returns its number."""
+    """Append an entry to the log for the current minute and return its number."""
     said = """INSERT INTO entries (minute, raw)
         SELECT MAX(?, COALESCE((SELECT minute FROM entries ORDER BY number DESC LIMIT 1), 0)), ?"""
     return int(file.execute(said, (now_ms // MINUTE_MS, codec.encode(entry))).lastrowid or 0)
 
 
-# --- who and what -----------------------------------------------------------------------------------------------------
+# --- patients and devices ---------------------------------------------------------------------------------------------
 
 
 def person_of(file: sqlite3.Connection, who: bytes) -> int:
-    """How the book calls somebody."""
+    """Return a patient's local row id, creating the row if needed."""
     known = known_person(file, who)
     if known is not None:
         return known
@@ -69,20 +69,20 @@ def person_of(file: sqlite3.Connection, who: bytes) -> int:
 
 
 def known_person(file: sqlite3.Connection, who: bytes) -> int | None:
-    """The same for questions, which write nothing; None for whom the book does not know."""
+    """Return a patient's local row id without writing, or None if the patient is unknown."""
     found = file.execute("SELECT id FROM people WHERE who = ?", (who,)).fetchone()
     return None if found is None else int(found[0])
 
 
 def device_of(file: sqlite3.Connection, names: Names) -> int | None:
-    """How the book calls a device that has one of these names; None where none has."""
+    """Return the local row id of the device with any of these names, or None."""
     marks = ", ".join("?" * len(names))
     found = file.execute(f"SELECT device FROM called WHERE name IN ({marks})", names).fetchone()
     return None if found is None else int(found[0])
 
 
 def new_device(file: sqlite3.Connection, names: Names) -> int:
-    """A device that was never heard of, under all its names."""
+    """Register a new device under all its names and return its row id."""
     number = int(
         file.execute("INSERT INTO devices (name, moved_ms) VALUES (?, 0)", (names[0],)).lastrowid or 0
     )
@@ -91,8 +91,10 @@ def new_device(file: sqlite3.Connection, names: Names) -> int:
 
 
 def typed_alone(file: sqlite3.Connection) -> dict[str, int]:
-    """Devices that have never sent anything, and are known by a serial number that somebody typed: by that, `folded`.
-    Of several that are typed alike none is here."""
+    """Return the devices that were registered by a typed serial number and have never sent data.
+
+    The keys are the normalised serial numbers. Ambiguous ones are omitted.
+    """
     asked = """SELECT name, id FROM devices WHERE heard_ms IS NULL
         AND NOT EXISTS (SELECT 1 FROM called WHERE device = id AND instr(called.name, '|'))"""
     found = [(folded(name), device) for name, device in file.execute(asked)]
@@ -101,8 +103,11 @@ def typed_alone(file: sqlite3.Connection) -> dict[str, int]:
 
 
 def recognise(file: sqlite3.Connection, names: Names, typed_before: Callable[[], dict[str, int]]) -> int:
-    """The device that sends under these names; a new one where nobody knows it. One that somebody bound by its serial
-    number alone is recognised by that, when it sends for the first time. `typed_before` gives `typed_alone`."""
+    """Return the device that sends under these names, registering it if it is new.
+
+    A device that was assigned by typed serial number is matched on its first transmission. `typed_before` returns
+    the result of `typed_alone`.
+    """
     known = device_of(file, names)
     if known is not None:
         return known
@@ -122,8 +127,10 @@ def recognise(file: sqlite3.Connection, names: Names, typed_before: Callable[[],
 
 
 def meant(file: sqlite3.Connection, text: str) -> int | None:
-    """The device that somebody means: by a name of it, by its serial number however that is typed, or by whole words at
-    the end of a name. None where there is none. Raises Refused `devices.unknown_device` where there are several."""
+    """Find a device by identifier, by serial number in any spelling, or by whole words at the end of an identifier.
+
+    Return None if there is no match. Raises `devices.unknown_device` if there are several.
+    """
     exact = device_of(file, (text,))
     if exact is not None or not folded(text):
         return exact
@@ -132,24 +139,24 @@ def meant(file: sqlite3.Connection, text: str) -> int | None:
         found = {device: name for name, device in known if fits(name, text)}
         if len(found) > 1:
             named_ = ", ".join(sorted(found.values())[:NEAR_MAX])
-            raise UNKNOWN_DEVICE(f"{text[:100]}: several are called so: {named_}")
+            raise UNKNOWN_DEVICE(f"{text[:100]}: several devices match: {named_}")
         if found:
             return next(iter(found))
     return None
 
 
 def named(file: sqlite3.Connection, text: str) -> int:
-    """As `meant`. Raises Refused `devices.unknown_device` also where there is none."""
+    """Find a device like `meant`, but also raise `devices.unknown_device` if there is no match."""
     found = meant(file, text)
     if found is None:
         near = near_to(file, text)
-        known = f"; known here: {', '.join(near)}" if near else ""
-        raise UNKNOWN_DEVICE(f"{text[:100]}: nothing came from it, and nobody has it{known}")
+        known = f"; similar devices: {', '.join(near)}" if near else ""
+        raise UNKNOWN_DEVICE(f"{text[:100]}: it has sent nothing and is not assigned{known}")
     return found
 
 
 def near_to(file: sqlite3.Connection, text: str) -> list[str]:
-    """What is printed on other devices whose serial number ends as what was typed, or the other way round."""
+    """Return other devices' serial numbers that end with the typed text, or that the typed text ends with."""
     typed, found = folded(text), set()
     for (name,) in file.execute("SELECT name FROM called"):
         serial = folded(printed(name))
@@ -160,19 +167,19 @@ def near_to(file: sqlite3.Connection, text: str) -> list[str]:
 
 
 def label_of(file: sqlite3.Connection, device: int) -> str:
-    """What is printed on a device, as far as the book knows."""
+    """Return a device's printed serial number."""
     (name,) = file.execute("SELECT name FROM devices WHERE id = ?", (device,)).fetchone()
     return printed(name)
 
 
 def names_of(file: sqlite3.Connection, device: int) -> Names:
-    """All names of a device, as documents call it."""
+    """Return all identifiers of a device."""
     asked = "SELECT name FROM called WHERE device = ? ORDER BY name"
     return tuple(name for (name,) in file.execute(asked, (device,)))
 
 
 def bindings_of(file: sqlite3.Connection, device: int) -> tuple[Binding, ...]:
-    """Who had a device, the first one first."""
+    """Return a device's assignments, oldest first."""
     asked = """SELECT who, since_ms, until_ms, is_cleared, sensitivity FROM bindings JOIN people ON people.id = person
         WHERE device = ? ORDER BY since_ms"""
     return tuple(
@@ -185,13 +192,15 @@ def bindings_of(file: sqlite3.Connection, device: int) -> tuple[Binding, ...]:
 
 
 def bind(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int) -> None:
-    """Somebody has a device from then on. Raises Refused `devices.bound_already`. Where that is said late, what came
-    since then for somebody else is out of their chart, until `Book.take_up` has decided anew.
+    """Assign a device to a patient. Raises `devices.bound_already` if this overlaps another assignment.
 
-    Of who has it already it may be said that they had it before, too, or that its memory was emptied since."""
+    A backdated assignment removes readings that arrived since then from other patients' charts, until
+    `Book.take_up` re-evaluates them. For the current patient, a call can move the start earlier or record that the
+    memory was cleared.
+    """
     (stopped_ms,) = file.execute("SELECT revoked_ms FROM devices WHERE id = ?", (device,)).fetchone()
     for one in bindings_of(file, device) if stopped_ms is not None else ():
-        if one.until_ms is None:  # whoever had it then has lost it
+        if one.until_ms is None:  # the revocation ended the previous assignment
             _write(file, device, one._replace(until_ms=max(one.since_ms, stopped_ms)), now_ms)
     binding = _said_again(file, device, binding, now_ms)
     for one in bindings_of(file, device):
@@ -211,7 +220,7 @@ def bind(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int) -
 
 
 def _said_again(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int) -> Binding:
-    """What is new in a binding of who has the device already."""
+    """Reduce a repeated assignment to the same patient to the period that is new."""
     own = [one for one in bindings_of(file, device) if one.person == binding.person]
     after = next((one for one in own if one.since_ms > binding.since_ms), None)
     if after is not None and binding.until_ms is None:
@@ -223,8 +232,11 @@ def _said_again(file: sqlite3.Connection, device: int, binding: Binding, now_ms:
 
 
 def release(file: sqlite3.Connection, device: int, until_ms: int, now_ms: int) -> Binding:
-    """Whoever has a device gives it back. Returns what was. Raises Refused `devices.not_bound`. What was taken after
-    that is out of their chart, where it is said late: all of it, if that is the minute in which they got the device."""
+    """End a device's current assignment and return it as it was. Raises `devices.not_bound` if there is none.
+
+    Readings taken after a backdated end are removed from the patient's chart. If the end is in the minute in which
+    the assignment began, all its readings are removed.
+    """
     for one in bindings_of(file, device):
         if one.since_ms // MINUTE_MS <= until_ms // MINUTE_MS and one.until_ms is None:
             until_ms = max(until_ms, one.since_ms)
@@ -237,13 +249,13 @@ def release(file: sqlite3.Connection, device: int, until_ms: int, now_ms: int) -
 
 
 def revoke(file: sqlite3.Connection, device: int, since_ms: int, now_ms: int) -> None:
-    """What a device sends from then on counts for nothing."""
+    """Revoke a device, so that the readings it sends from `since_ms` are rejected."""
     file.execute("UPDATE devices SET revoked_ms = ? WHERE id = ?", (since_ms, device))
     append(file, Revoked(names_of(file, device), since_ms), now_ms)
 
 
 def refused_place(file: sqlite3.Connection, device: int, place: Place) -> int:
-    """Where a refused reading stands under its number: before those that are kept, which begin with 0."""
+    """Return the next negative index for a rejected reading under a number. Accepted readings start at 0."""
     asked = (
         "SELECT MIN(0, COALESCE(MIN(nth), 0)) - 1 FROM readings WHERE device = ? AND run = ? AND number = ?"
     )
@@ -251,7 +263,7 @@ def refused_place(file: sqlite3.Connection, device: int, place: Place) -> int:
 
 
 def _take_out(file: sqlite3.Connection, device: int, rows: Sequence[tuple[int, ...]], now_ms: int) -> None:
-    """These readings are in nobody's chart now, as if nobody had had the device."""
+    """Remove readings from their patients' charts and mark them as taken while the device was unassigned."""
     days, changed = Days.of(file), {}
     for run, number, nth, moment_ms, person, sensitivity in rows:
         said = """UPDATE readings SET nth = ?, person = NULL, sensitivity = NULL, code = ?
@@ -277,11 +289,11 @@ def _write(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int)
     append(file, Bound(names_of(file, device), *binding), now_ms)
 
 
-# --- questions --------------------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def held(file: sqlite3.Connection, time_ms: int) -> Sequence[Held]:
-    """All devices, with who has them at that time; those first that were silent for longest."""
+    """Return all devices with their patients at `time_ms`, longest silent first."""
     asked = """SELECT devices.id, name, heard_ms, revoked_ms, who, since_ms FROM devices
         LEFT JOIN bindings ON device = devices.id AND since_ms <= ?1 AND (until_ms IS NULL OR until_ms > ?1)
         LEFT JOIN people ON people.id = person ORDER BY MAX(COALESCE(heard_ms, 0), COALESCE(since_ms, 0)), name"""
@@ -289,7 +301,7 @@ def held(file: sqlite3.Connection, time_ms: int) -> Sequence[Held]:
 
 
 def refused(file: sqlite3.Connection, devices: Sequence[int], since_ms: int) -> list[tuple[str, str, int]]:
-    """How many readings of some devices are nobody's, and why: what is printed on the device, a code, and a count."""
+    """Count these devices' rejected readings, as tuples of serial number, error code and count."""
     asked = """SELECT code, COUNT(*) FROM readings WHERE device = ? AND code IS NOT NULL AND moment_ms >= ?
         GROUP BY code ORDER BY code"""
     return [
@@ -300,15 +312,18 @@ def refused(file: sqlite3.Connection, devices: Sequence[int], since_ms: int) -> 
 
 
 def devices_of(file: sqlite3.Connection, who: bytes) -> list[int]:
-    """Those that somebody has."""
+    """Return the devices that are currently assigned to a patient."""
     asked = """SELECT device FROM bindings JOIN people ON people.id = person WHERE who = ? AND until_ms IS NULL
         ORDER BY device"""
     return [device for (device,) in file.execute(asked, (who,))]
 
 
 def entry_of(file: sqlite3.Connection, device: str, run: int | None, number: int) -> int:
-    """The entry of a reading, in a run of its device's counter or the newest that has it. Raises Refused
-    `devices.unknown_device`, `devices.not_kept`."""
+    """Return a reading's log entry number, in the given run or else the latest run that has it.
+
+    Raises:
+        Refused: `devices.unknown_device` or `devices.not_kept`.
+    """
     asked = f"""SELECT entry FROM readings WHERE device = ?1 AND readings.number = ?2 AND nth = 0
         AND (?3 IS NULL OR run % {RUNS_OF_A_MEMORY} = ?3) ORDER BY run DESC LIMIT 1"""
     found = file.execute(asked, (named(file, device), number, run)).fetchone()

@@ -1,15 +1,14 @@
-"""What one institution knows of its devices, in one file of its own: who has which, what came in, and what is to be
-anchored, recorded and looked at.
+"""An institution's local SQLite database of devices, assignments, readings and pending work.
 
     async with Book(path) as book:
         outcomes = await book.take(readings, now_ms)
 
-The ledger has roots and turns; what they are about stands here, in the clear. So keep the file like a chart, and back
-it up like one. Everything is written before anybody relies on it: killed at any moment, the file says how to go on,
-and what comes a second time counts once.
+The ledger has only hashes and responders. This file has the patient data unencrypted, so protect it and back it up
+like a chart. Every change is durable before it is acknowledged, so the gateway can resume after a crash, and
+duplicates count once.
 
-SQLite blocks, and waits for disks: it has a thread of its own. `ask` and `change` run functions there; those of each
-subject stand in its module (`holding`, `minutes`, `days`, `looks`).
+SQLite blocks, so it runs in its own thread. `ask` and `change` run functions there, such as those in `assignments`,
+`minutes`, `days` and `alerts`.
 """
 
 from __future__ import annotations
@@ -32,11 +31,11 @@ from consilium.applications.devices.model.readings import ClockNote, Reading
 from consilium.applications.devices.store.ingestion import Taking
 
 BOOK_FILE: Final = "devices.sqlite"
-"""How the file is called beside a wallet."""
+"""The database's default file name."""
 BOOK_VERSION: Final = 1
 CACHE_KIB: Final = 64 * 1024
 LOCK_TIMEOUT_S: Final = 30.0
-"""So long a second program waits until the first has written what it is at."""
+"""How long a process waits for another process's write to finish."""
 LOCK_POLL: Final = Retry(first_s=0.1)
 SECRET_BYTES: Final = 32
 
@@ -79,7 +78,7 @@ CREATE INDEX looks_due ON looks (state) WHERE state = 'due'
 
 
 class Owner(NamedTuple):
-    """Whose book it is; `secret` is behind all salts, and days are those of `zone`."""
+    """The institution that owns the database, the secret from which all salts derive, and the time zone for days."""
 
     who: bytes
     secret: bytes
@@ -87,20 +86,23 @@ class Owner(NamedTuple):
 
 
 class Book:
-    """See the module. All methods raise Refused `devices.book_unusable`, and `codec.newer_version` where a newer
-    program wrote the file."""
+    """The local database of the devices application.
+
+    All methods raise `devices.book_unusable` on a storage error, and `codec.newer_version` if a newer release wrote
+    the file.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._lock = path.with_name(
             f"{path.name}.lock"
-        )  # closing the file itself would end SQLite's own locks
+        )  # use a separate file, because closing the database file would release SQLite's own locks
         self._thread = ThreadPoolExecutor(1, "devices-book")
         self._file: sqlite3.Connection
         self._taking: Taking
 
     async def __aenter__(self) -> Book:
-        """Open the file, or begin a new one that its owner alone may read."""
+        """Open the database, or create one that only its owner can read."""
         self._file = await self._run(self._open)
         self._taking = Taking(self._file)
         return self
@@ -110,7 +112,7 @@ class Book:
         self._thread.shutdown(wait=False)
 
     async def owner(self, institution: bytes, zone: str = "UTC") -> Owner:
-        """Whose book it is: this institution's, if it is new. Raises Refused `devices.anothers_book`."""
+        """Return the database's owner, claiming a new database for `institution`. Raises `devices.anothers_book`."""
 
         def owned(file: sqlite3.Connection) -> Owner:
             found = file.execute("SELECT who, secret, zone FROM owner").fetchone()
@@ -121,17 +123,20 @@ class Book:
 
         known = await self.ask(owned) if await self.ask(_is_owned) else await self.change(owned)
         if known.who != institution:
-            raise ANOTHERS_BOOK(f"{self.path} is the book of {known.who.hex()}")
+            raise ANOTHERS_BOOK(f"{self.path} belongs to {known.who.hex()}")
         return known
 
     async def take(self, came: Sequence[Reading | ClockNote], now_ms: int) -> list[Outcome | None]:
-        """Take in what a gateway was sent, in the order in which it came. Durable on return. A clock note has no
-        outcome."""
+        """Durably store received readings and clock comparisons in order.
+
+        The outcome of a clock comparison is None.
+        """
         return await self._run(lambda: self._within(lambda: self._taking.take(came, now_ms)))
 
     async def take_up(self, device: int) -> int:
-        """Take in what a device sent while nobody had it, as far as somebody is known to have had it by now. Returns
-        how many readings."""
+        """Re-evaluate a device's unassigned readings against its current assignments, and return how many were
+        accepted.
+        """
 
         def taken() -> int:
             self._taking.forget()
@@ -140,12 +145,14 @@ class Book:
         return await self._run(taken)
 
     async def ask(self, question: Callable[[sqlite3.Connection], _T]) -> _T:
-        """What a function finds in the file, which it does not change."""
+        """Run a read-only function in the database thread and return its result."""
         return await self._run(lambda: question(self._file))
 
     async def change(self, change: Callable[[sqlite3.Connection], _T], *, of_devices: bool = False) -> _T:
-        """What a function writes into the file counts as a whole, or not at all where it raises. Durable on return.
-        `of_devices` says that it may change what becomes of readings."""
+        """Run a function in one durable transaction, which is rolled back if it raises.
+
+        Set `of_devices` if it can affect how readings are processed, so that the ingestion cache is cleared.
+        """
 
         def changed() -> _T:
             self._taking.forget(days_alone=not of_devices)
@@ -155,8 +162,10 @@ class Book:
 
     @asynccontextmanager
     async def alone(self) -> AsyncIterator[None]:
-        """Wait until nobody else, here or in another program, does what one alone may do: telling the ledger what the
-        book has, and noting what became of that. Whoever is killed gives it free."""
+        """Hold the cross-process lock for submitting to the ledger and recording the result.
+
+        The lock is released if its holder is killed.
+        """
         opened = await self._run(
             lambda: os.open(self._lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, SECRET_MODE)
         )
@@ -166,7 +175,7 @@ class Book:
         finally:
             os.close(opened)
 
-    # --- inside -------------------------------------------------------------------------------------------------------
+    # --- internal -----------------------------------------------------------------------------------------------------
 
     def _within(self, write: Callable[[], _T]) -> _T:
         self._file.execute("BEGIN IMMEDIATE")
@@ -175,7 +184,7 @@ class Book:
             self._file.execute("COMMIT")
         except BaseException:
             self._taking.forget()
-            if self._file.in_transaction:  # a full disk may have ended it already
+            if self._file.in_transaction:  # a full disk may already have rolled it back
                 self._file.execute("ROLLBACK")
             raise
         return written
@@ -197,7 +206,7 @@ class Book:
 
 
 async def _hold(opened: int) -> None:
-    """Wait until an opened file is this holder's alone."""
+    """Wait for an exclusive lock on an open file."""
     async for _ in LOCK_POLL.schedule():
         with suppress(BlockingIOError):
             fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)

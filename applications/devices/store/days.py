@@ -1,7 +1,7 @@
-"""A patient's readings as the book has them: of a day or any other time, with what is missing between them.
+"""Query a patient's stored readings and gaps, and schedule daily records.
 
-A day becomes one record in the chart when it is over, and another version of it where something came late. Each further
-version waits for longer, so that a device that sends old readings for weeks does not make one every hour.
+Each completed day becomes one record in the chart, and late readings produce a new version. The delay doubles with
+each version, so a device that sends old readings for weeks does not create a version every hour.
 """
 
 from __future__ import annotations
@@ -22,25 +22,25 @@ from consilium.applications.devices.model.timestamps import HOUR_MS, at
 from consilium.formats import day_of
 
 OVER_AFTER_MS: Final = HOUR_MS
-"""So long a day is waited for after its end: most of what is late comes within it."""
+"""How long to wait after the end of a day before recording it. Most late readings arrive in this time."""
 CORRECTED_AFTER_MS: Final = 6 * HOUR_MS
-"""So long the second version waits for more, and each further one twice as long."""
+"""The delay before a daily record's second version. It doubles for each further version."""
 DOUBLED_MAX: Final = 8
 
 
 class Mark(IntFlag):
-    """What is to be said about a reading."""
+    """Flags that qualify a stored reading."""
 
     LATE = 1
     OUT_OF_ORDER = 2
     UNTIMED = 4
-    """When it was taken, nobody knows: its time is that of its arrival."""
+    """The measurement time is unknown, so the arrival time is used."""
     CONTRADICTS = 8
-    """Another reading came under this number before, and counts."""
+    """An earlier reading with the same number has a different value, and that one counts."""
 
 
 class Day(NamedTuple):
-    """Somebody's day, as far as it is of one class (`contracts.kernel.classes`). `number` is `date.toordinal`."""
+    """One patient's day in one sensitivity category (`contracts.kernel.classes`). `number` is `date.toordinal`."""
 
     person: int
     number: int
@@ -48,7 +48,7 @@ class Day(NamedTuple):
 
 
 class Kept(NamedTuple):
-    """A reading as the book has it. `times` is how often it came; `moved_ms` by how much its time was corrected."""
+    """A stored reading. `times` is how often it was received, and `moved_ms` is its time correction."""
 
     device: int
     run: int
@@ -61,12 +61,12 @@ class Kept(NamedTuple):
 
     @property
     def counts(self) -> bool:
-        """Whether it is in counts, means and trends."""
+        """Whether the reading is included in counts, means and trends."""
         return self.reading.counts and Mark.CONTRADICTS not in self.marks
 
 
 class Gap(NamedTuple):
-    """Numbers that never came, and the times between which they were taken."""
+    """A range of sequence numbers that never arrived, and the times of the readings on either side."""
 
     device: int
     run: int
@@ -77,12 +77,12 @@ class Gap(NamedTuple):
 
     @property
     def missing(self) -> int:
-        """How many there are."""
+        """The number of missing readings."""
         return self.last - self.first + 1
 
 
 class Days:
-    """Numbers of days at a place. Most readings are of the day that was asked for last."""
+    """Converts between times and day numbers in one time zone, caching the most recently used day."""
 
     def __init__(self, zone: str) -> None:
         self.zone = ZoneInfo(zone)
@@ -90,25 +90,25 @@ class Days:
 
     @classmethod
     def of(cls, file: sqlite3.Connection) -> Days:
-        """Those of the book."""
+        """Create a converter for the database's time zone."""
         found = file.execute("SELECT zone FROM owner").fetchone()
         return cls("UTC" if found is None else found[0])
 
     def number(self, moment_ms: int) -> int:
-        """The number of a moment's day."""
+        """Return the ordinal of the day that contains this time."""
         if not self._first_ms <= moment_ms < self._end_ms:
             self._number = day_of(moment_ms, self.zone).toordinal()
             self._first_ms, self._end_ms = self.bounds(self._number)
         return self._number
 
     def bounds(self, number: int) -> tuple[int, int]:
-        """When a day begins and ends."""
+        """Return the start and end of a day in Unix milliseconds."""
         first = datetime.combine(date.fromordinal(number), time())
         return at(first, self.zone), at(first + timedelta(days=1), self.zone)
 
 
 def mark_days(file: sqlite3.Connection, days: Mapping[Day, int], zone: Days) -> None:
-    """Something new arrived of these days, at these times: they are to be recorded, once they are over."""
+    """Schedule these days to be recorded once they are over. `days` maps each to the arrival time of its new data."""
     later = f"""INSERT INTO days (person, day, sensitivity, due_ms, version) VALUES (?1, ?2, ?3, ?4, 0)
         ON CONFLICT (person, day, sensitivity) DO UPDATE SET due_ms = COALESCE(due_ms,
             MAX(?4, ?5 + ({CORRECTED_AFTER_MS} << MIN(MAX(version, 1) - 1, {DOUBLED_MAX}))))"""
@@ -119,7 +119,7 @@ def mark_days(file: sqlite3.Connection, days: Mapping[Day, int], zone: Days) -> 
 
 
 def mark_for_the_night(file: sqlite3.Connection, day: Day, time_ms: int, zone: Days) -> None:
-    """A day is to be recorded anew together with the one that passes at that time."""
+    """Schedule a day to be recorded again in the same nightly batch as the day that contains `time_ms`."""
     said = """INSERT INTO days (person, day, sensitivity, due_ms, version) VALUES (?, ?, ?, ?, 0)
         ON CONFLICT (person, day, sensitivity) DO UPDATE SET due_ms = COALESCE(due_ms, excluded.due_ms)"""
     file.execute(said, (*day, zone.bounds(zone.number(time_ms))[1] + OVER_AFTER_MS))
@@ -132,7 +132,7 @@ def readings(
     until_ms: int,
     sensitivity: int | None = None,
 ) -> list[Kept]:
-    """Somebody's readings of a time (the end excluded), in the order in which they were taken. Nobody has none."""
+    """Return a patient's readings from `since_ms` to before `until_ms`, in time order. A `person` of None has none."""
     asked = """SELECT device, run, readings.number, moment_ms, marks, moved_ms, times, raw FROM readings
         JOIN entries ON entries.number = entry WHERE person = ?1 AND moment_ms >= ?2 AND moment_ms < ?3
         AND (?4 IS NULL OR sensitivity = ?4) ORDER BY moment_ms, run, readings.number, nth"""
@@ -144,7 +144,7 @@ def readings(
 
 
 def gaps(file: sqlite3.Connection, kept: Sequence[Kept]) -> list[Gap]:
-    """What is missing between and before some readings of one person: numbers under which nothing came."""
+    """Return the missing sequence numbers between, and immediately before, these readings of one patient."""
     runs: dict[tuple[int, int], list[int]] = defaultdict(list)
     for one in kept:
         if one.run != UNCOUNTED:
@@ -162,7 +162,7 @@ def gaps(file: sqlite3.Connection, kept: Sequence[Kept]) -> list[Gap]:
 
 
 def _before(file: sqlite3.Connection, device: int, run: int, number: int) -> int:
-    """The number before, where the same person had the device then; else this one."""
+    """Return the previous stored number if it belongs to the same patient, otherwise `number`."""
     asked = """SELECT earlier.number FROM readings AS earlier, readings AS this
         WHERE this.device = ?1 AND this.run = ?2 AND this.number = ?3 AND this.nth = 0
         AND earlier.device = ?1 AND earlier.run = ?2 AND earlier.nth = 0 AND earlier.person = this.person

@@ -1,8 +1,8 @@
-"""Taking readings into the book: what is known of each device comes from the file once, and stays at hand.
+"""Write incoming readings to the local database, caching each device's state in memory.
 
-`deciding` says what becomes of a reading. Here are the rows: an entry for whatever came for the first time, the reading
-under its device, run and number, and the day of its patient, which is to be recorded when it is over. What was refused
-stays too, in case somebody says later who had the device; of one device only so much, for anybody may send.
+`acceptance` decides each reading's outcome. This module appends a log entry for new data, stores the reading under
+its device, run and number, and schedules the patient's daily record. Rejected readings are kept in case an
+assignment is recorded later, up to a limit per device because senders are not authenticated.
 """
 
 from __future__ import annotations
@@ -32,17 +32,17 @@ from consilium.applications.devices.store.assignments import (
 from consilium.applications.devices.store.days import Day, Days, Mark, mark_days
 
 REFUSED_KEPT_MAX: Final = 10_000
-"""Of one device. More are counted by their sender alone."""
+"""The maximum number of rejected readings stored per device. Further ones are only reported to the sender."""
 REFUSED_ALIKE_MAX: Final = 100
-"""So many that were refused under one number are compared with what comes."""
+"""The maximum number of rejected readings under one number that are checked for duplicates."""
 AT_HAND_MAX: Final = 250_000
-"""So many devices are known without a look into the file."""
+"""The maximum number of devices in the cache."""
 
 _ONE: Final = "device = ? AND run = ? AND number = ? AND nth = ?"
 
 
 class Device:
-    """A device at hand. Implements `deciding.Shelf`."""
+    """The cached state of one device. Implements `acceptance.Shelf`."""
 
     __slots__ = ("_file", "heard_ms", "id", "is_changed", "known", "refused", "runs")
 
@@ -51,13 +51,13 @@ class Device:
         self.id = number
         self.known = known
         self.runs: dict[int, tuple[Run | None, bool]] = {}
-        """Those that were asked for, and whether they changed since."""
+        """The loaded runs, each with a flag for unsaved changes."""
         self.heard_ms = 0
         self.refused: int | None = None
         self.is_changed = False
 
     def run(self, run: int) -> Run | None:
-        """See `Shelf`."""
+        """Implement the `Shelf` query of this name from the database."""
         if run not in self.runs:
             asked = """SELECT newest, newest_ms, moved_ms, is_noted, is_proven FROM runs
                 WHERE device = ? AND run = ?"""
@@ -67,7 +67,7 @@ class Device:
         return self.runs[run][0]
 
     def before(self, place: Place) -> Sequence[Reading]:
-        """See `Shelf`."""
+        """Implement the `Shelf` query of this name from the database."""
         run = self.run(place.run)
         if run is None or (place.run != acceptance.UNCOUNTED and place.number > run.newest):
             return ()
@@ -76,14 +76,14 @@ class Device:
         return [reading_of(raw) for (raw,) in self._file.execute(asked, (self.id, *place))]
 
     def whose(self, place: Place) -> bytes | None:
-        """See `Shelf`."""
+        """Implement the `Shelf` query of this name from the database."""
         asked = """SELECT who FROM readings JOIN people ON people.id = person
             WHERE device = ? AND run = ? AND number = ? AND nth = 0"""
         found = self._file.execute(asked, (self.id, *place)).fetchone()
         return None if found is None else bytes(found[0])
 
     def beside(self, place: Place, minute: int) -> tuple[int, int] | None:
-        """See `Shelf`."""
+        """Implement the `Shelf` query of this name from the database."""
         asked = """SELECT moment_ms FROM readings JOIN entries ON entries.number = entry
             WHERE device = ? AND run = ? AND readings.number > ? AND nth = 0 AND minute <= ?
             ORDER BY readings.number LIMIT 1"""
@@ -97,26 +97,26 @@ class Device:
 
 
 class Taking:
-    """See the module. It runs in the book's thread, within a transaction of the book."""
+    """Processes incoming readings, in the database thread and within a database transaction."""
 
     def __init__(self, file: sqlite3.Connection) -> None:
         self._file = file
         self._devices: dict[Names, Device] = {}
         self._typed: dict[str, int] | None = None
-        """See `holding.typed_alone`."""
+        """The cached result of `assignments.typed_alone`."""
         self._by_id: dict[int, Device] = {}
-        """The same: whatever a device calls itself, it is one."""
+        """The cached devices by row id, so that all names of a device share one object."""
         self._people: dict[bytes, int] = {}
         self._days: Days | None = None
         self._changed: dict[Day, int] = {}
-        """Days of which something came, and when."""
+        """The days that received new data, with its arrival time."""
         self._rules: dict[int, list[tuple[str, Rule]]] | None = None
         self._marked: set[Day] = set()
-        """Days of which the file says already that they are to be recorded."""
+        """The days that are already scheduled for recording in the database."""
         self._version = -1
 
     def forget(self, *, days_alone: bool = False) -> None:
-        """The file changes otherwise."""
+        """Clear the caches because other code is changing the database."""
         self._marked.clear()
         self._changed.clear()
         if not days_alone:
@@ -128,10 +128,10 @@ class Taking:
             self._rules = None
 
     def take(self, came: Sequence[Reading | ClockNote], now_ms: int) -> list[Outcome | None]:
-        """See `Book.take`."""
+        """Store a batch of readings and clock comparisons, and return their outcomes. See `Book.take`."""
         (version,) = self._file.execute("PRAGMA data_version").fetchone()
         if version != self._version or len(self._devices) > AT_HAND_MAX:
-            self.forget()  # another program has written
+            self.forget()  # another process has written to the database
             self._version = version
         touched: dict[int, Device] = {}
         outcomes: list[Outcome | None] = []
@@ -152,8 +152,10 @@ class Taking:
         return outcomes
 
     def take_up(self, number: int) -> int:
-        """Take in what a device sent while it was bound to nobody, or while nobody could tell whose it is, as far as
-        that is known now. Returns how many readings."""
+        """Re-evaluate a device's readings that were rejected for lack of a known patient.
+
+        Return how many are accepted.
+        """
         asked = """SELECT run, readings.number, nth, entry, minute, raw FROM readings
             JOIN entries ON entries.number = entry WHERE device = ? AND code IN (?, ?) ORDER BY entry"""
         device, taken = self._read(number), 0
@@ -202,7 +204,7 @@ class Taking:
         return outcome
 
     def _was_refused(self, device: Device, reading: Reading, outcome: Outcome) -> bool:
-        """Whether the same was refused before: then it is counted there."""
+        """Return whether an identical reading was already rejected, and if so increment its count."""
         refusal = None if outcome.refusal is None else outcome.refusal.code
         for nth, code, before in self._refused_at(device, outcome.place):
             if (code, before.taken_ms, before.values) == (refusal, reading.taken_ms, reading.values):
@@ -212,7 +214,10 @@ class Taking:
         return False
 
     def _refused_at(self, device: Device, place: Place) -> list[tuple[int, str, Reading]]:
-        """What was refused under a number, and why; nothing is read of a device of which nothing was refused."""
+        """Return the rejected readings under a number with their error codes.
+
+        Skips the query if the device has none.
+        """
         if not self._refused(device):
             return []
         asked = f"""SELECT nth, code, raw FROM readings JOIN entries ON entries.number = entry
@@ -222,8 +227,11 @@ class Taking:
         return [(nth, code, reading_of(raw)) for nth, code, raw in found]
 
     def _accept(self, device: Device, reading: Reading, place: Place) -> None:
-        """What counts now is refused no more. Its sender may have set a wrong clock since; any other time is that of
-        another reading, which somebody may still have taken."""
+        """Delete earlier rejections of a reading that is now accepted.
+
+        A rejection must have the same values and time, or a future time, since the sender may have corrected its
+        clock. One with any other time may be a different reading.
+        """
         for nth, code, before in self._refused_at(device, place):
             is_its_time = before.taken_ms == reading.taken_ms or code == IN_THE_FUTURE.code
             if is_its_time and acceptance.same_values(before.values, reading.values):
@@ -236,16 +244,17 @@ class Taking:
         marks = Mark.LATE * outcome.is_late | Mark.OUT_OF_ORDER * outcome.is_out_of_order
         marks |= Mark.UNTIMED * (not outcome.is_timed)
         moment_ms = outcome.moment_ms
-        if outcome.verdict is Verdict.CONTRADICTING:  # it goes where the first one went
+        if outcome.verdict is Verdict.CONTRADICTING:  # it belongs to the same patient as the first reading
             marks |= Mark.CONTRADICTS
             asked = """SELECT MAX(nth) + 1, person, sensitivity FROM readings
                 WHERE device = ? AND run = ? AND number = ?"""
             nth, *whose = self._file.execute(asked, (device.id, *outcome.place)).fetchone()
-        elif outcome.verdict is Verdict.REFUSED:  # beside what is kept there, or will be
+        # stored separately from any accepted reading with this number
+        elif outcome.verdict is Verdict.REFUSED:
             nth = refused_place(self._file, device.id, outcome.place)
             moment_ms = min(
                 moment_ms, reading.arrived_ms or moment_ms
-            )  # else it is refused today, day after day
+            )  # otherwise a future time would count as rejected today on every day until then
         if outcome.verdict is not Verdict.REFUSED:
             self._accept(device, reading, outcome.place)
         code = None if outcome.refusal is None else outcome.refusal.code
@@ -270,14 +279,14 @@ class Taking:
             self._changed[Day(whose[0], self._day(outcome.moment_ms), whose[1])] = reading.arrived_ms or 0
 
     def _watch(self, person: int, reading: Reading, at: At) -> None:
-        """Note it where somebody has to look."""
+        """Check a reading against the patient's threshold rules and create any alerts."""
         if self._rules is None:
             self._rules = rules_by_person(self._file)
         for plan, rule in self._rules.get(person, ()):
             if isinstance(rule, Limit) and rule.is_met(reading):
                 hold_against(self._file, person, plan, rule, at)
 
-    # --- what is at hand ----------------------------------------------------------------------------------------------
+    # --- cache --------------------------------------------------------------------------------------------------------
 
     def _device(self, names: Names) -> Device:
         known = self._devices.get(names)
@@ -318,7 +327,7 @@ class Taking:
         return self._days.number(moment_ms)
 
     def _keep(self, devices: Iterable[Device]) -> None:
-        """What many readings change is written once."""
+        """Write the cached changes to devices, runs and days once for the whole batch."""
         runs, heard, changed = [], [], []
         for one in devices:
             heard.append((one.heard_ms or None, one.id))

@@ -1,8 +1,8 @@
-"""Minutes of a gateway, from the book to the ledger: functions for `Book.ask` and `Book.change`.
+"""Batch a gateway's log entries by minute for anchoring: functions for `Book.ask` and `Book.change`.
 
-A minute is sealed when it is over, and anchored then. While one waits for the ledger, however long that takes, no other
-is sealed: what comes in meanwhile goes into the next root together. So an hour without a network costs no more than a
-minute does, and no minute is missing that the gateway listened in. Those in which it did not run stay out, and show.
+A minute's batch is closed and anchored when the minute ends. While a batch waits for the ledger, no other is
+closed, and new entries go into the next root together. An hour offline therefore costs no more than a minute, and
+every minute in which the gateway ran is covered. Minutes in which it did not run appear as missing.
 """
 
 from __future__ import annotations
@@ -21,8 +21,7 @@ PEAKS_BYTES_MAX: Final = merkle.MOUNTAIN_RANGE_BYTES_MAX
 
 
 class Sealed(NamedTuple):
-    """Some minutes that are over. `place` is which of the gateway's they are, from 0; they have the entries after
-    number `begin`, up to `end`."""
+    """A closed batch of minutes. `place` is its index from 0, and it covers the entries after `begin` up to `end`."""
 
     place: int
     first: int
@@ -34,12 +33,12 @@ class Sealed(NamedTuple):
 
     @property
     def body(self) -> Anchor:
-        """What the ledger is told."""
+        """The `devices.anchor` operation for this batch."""
         return Anchor(self.first, self.last, self.root, self.history)
 
 
 def begin(file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int) -> None:
-    """A gateway begins to listen, in this minute. What came before it ended last is sealed as far as it got."""
+    """Record that a gateway starts in this minute, first closing a batch for entries left from its previous run."""
     known = file.execute("SELECT last FROM gateways WHERE id = ?", (gateway,)).fetchone()
     if known is None:
         said = "INSERT INTO gateways VALUES (?, ?, ?, 0, ?)"
@@ -52,12 +51,15 @@ def begin(file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int) 
 
 
 def set_right(file: sqlite3.Connection, minute: int) -> None:
-    """What came in while this computer's clock was ahead came now: else all that follows would wait for that time."""
+    """Move unbatched entries with a future minute to `minute`.
+
+    They were written while this computer's clock was ahead, and would otherwise delay all later entries.
+    """
     file.execute("UPDATE entries SET minute = ?1 WHERE number > ?2 AND minute > ?1", (minute, _end(file)))
 
 
 def seal(file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int) -> Sequence[Sealed]:
-    """What is to be anchored now, at this minute: what waits, or else all that is over."""
+    """Return the batches to anchor now: those still pending, or else a new one for all completed minutes."""
     waiting = _waiting(file, gateway)
     if not waiting:
         _seal(file, gateway, secret, minute - 1)
@@ -66,33 +68,36 @@ def seal(file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int) -
 
 
 def anchored(file: sqlite3.Connection, gateway: bytes, place: int) -> None:
-    """The ledger has these minutes."""
+    """Record that a batch is anchored on the ledger."""
     file.execute("UPDATE minutes SET is_anchored = 1 WHERE gateway = ? AND place = ?", (gateway, place))
 
 
 def show(file: sqlite3.Connection, secret: bytes, entry: int) -> tuple[bytes, Sealed, Shown]:
-    """An entry with its path to the root of its minutes, and the gateway that anchored them. Raises Refused
-    `devices.not_kept` where it is not anchored yet, or was dropped."""
+    """Return the gateway, batch and inclusion proof for a log entry.
+
+    Raises:
+        Refused: `devices.not_kept` if the entry is not yet anchored or its batch has been pruned.
+    """
     asked = """SELECT gateway, place, first, last, root, begin, end, history FROM minutes
         WHERE end >= ? AND begin < ? AND is_anchored ORDER BY end LIMIT 1"""
     found = file.execute(asked, (entry, entry)).fetchone()
     if found is None:
-        raise NOT_KEPT("it is anchored a minute after it came in")
+        raise NOT_KEPT("a reading is anchored one minute after it arrives")
     gateway, sealed = found[0], Sealed._make(found[1:])
     numbered = _entries(file, sealed.begin, sealed.end)
     if entries.root_of(entries.leaves(secret, sealed.first, sealed.last, numbered)) != sealed.root:
-        raise NOT_KEPT("what came in with it was dropped already")
+        raise NOT_KEPT("other entries of its batch have already been pruned")
     shown = entries.show(secret, sealed.first, sealed.last, numbered, entry)
     return gateway, sealed, shown
 
 
 def history(file: sqlite3.Connection, gateway: bytes, count: int) -> list[bytes]:
-    """What stands for the first minutes of a gateway, as the ledger has them: the hashes of leaves."""
+    """Return the leaf hashes of a gateway's first `count` batches."""
     asked = "SELECT first, last, root FROM minutes WHERE gateway = ? AND place < ? ORDER BY place"
     return [minute_leaf(*row) for row in file.execute(asked, (gateway, count))]
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _waiting(file: sqlite3.Connection, gateway: bytes) -> list[Sealed]:
@@ -102,7 +107,7 @@ def _waiting(file: sqlite3.Connection, gateway: bytes) -> list[Sealed]:
 
 
 def _seal(file: sqlite3.Connection, gateway: bytes, secret: bytes, last: int) -> None:
-    """All minutes up to this one that are not sealed yet."""
+    """Close one batch for all remaining minutes up to and including `last`."""
     asked = "SELECT since, last, count, peaks FROM gateways WHERE id = ?"
     since, before, count, peaks = file.execute(asked, (gateway,)).fetchone()
     first = max(since, before + 1)
@@ -120,7 +125,7 @@ def _seal(file: sqlite3.Connection, gateway: bytes, secret: bytes, last: int) ->
 
 
 def _end(file: sqlite3.Connection) -> int:
-    """Up to which entry all are in some minutes."""
+    """Return the number of the last entry that belongs to a batch."""
     (found,) = file.execute("SELECT COALESCE(MAX(end), 0) FROM minutes").fetchone()
     return int(found)
 

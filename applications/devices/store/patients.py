@@ -1,8 +1,6 @@
-"""All patients at a glance, as whoever looks after them needs it: those first where something is to be done.
+"""The overview for `consilium devices list`, with one row per patient and device.
 
-    consilium devices list
-
-A row is one patient with one device. What nobody has sent for long stands above what came a moment ago.
+Patients with open alerts come first, followed by those whose device has been silent longest.
 """
 
 from __future__ import annotations
@@ -18,8 +16,11 @@ from consilium.ledger.api import codec
 
 
 class Row(NamedTuple):
-    """A device, and whose it is; `today` has the readings since midnight, `missing` how many numbers lack among them,
-    and `waiting` how many looks somebody is to take at the patient. `refused` counts what came and is nobody's."""
+    """One row of the overview: a device, its patient and its last reading.
+
+    `today`, `missing` and `refused` count the accepted, missing and rejected readings since midnight. `waiting`
+    counts the patient's open alerts.
+    """
 
     held: Held
     last: Kept | None
@@ -30,7 +31,7 @@ class Row(NamedTuple):
 
 
 def rows(file: sqlite3.Connection, now_ms: int, silent_ms: int, most: int) -> tuple[list[Row], int]:
-    """The first rows, and how many there are. Only those that have been silent for `silent_ms`."""
+    """Return the first `most` rows and the total count, for devices that have been silent for at least `silent_ms`."""
     found = [
         one
         for one in assignments.held(file, now_ms)

@@ -1,8 +1,8 @@
-"""What the book drops after its time: a part at each minute, so that nobody who sends has to wait.
+"""Delete expired data from the local database, a small part each minute so that senders are not delayed.
 
-The charts have the readings. What was dropped cannot be proved any more, nor can what came in the same minute. A
-reading that arrives after the book has forgotten its day gets a record of its own, beside the one that is in the
-chart."""
+The readings remain in the charts. A pruned entry can no longer be proved, and neither can the others in its batch.
+A reading that arrives after its day was pruned gets a separate record in the chart.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ENTRIES_AT_ONCE: Final = 50_000
 
 
 def prune(file: sqlite3.Connection, now_ms: int, kept_ms: int, turn: int) -> None:
-    """Drop the next part of what came before that time. `turn` counts the calls."""
+    """Delete the next part of the data that is older than `kept_ms`. `turn` counts the calls."""
     before_ms = now_ms - kept_ms
     (last,) = file.execute("SELECT COALESCE(MAX(id), 0) FROM devices").fetchone()
     first = turn * DEVICES_AT_ONCE % (last + 1)

@@ -100,8 +100,9 @@ def test_the_page_says_what_is_wrong_and_who_looked() -> None:
         "Blood glucose: 3 readings, 96 to 100 mg/dL",
         "Missing: 3 readings of D1 between 00:10 and 00:30 (numbers 3 to 5)",
         "Late by more than an hour: 1 reading",
-        "Without a clock: 1 reading, told by when they came",
+        "Without a clock: 1 reading, shown at the time of arrival",
         "Contradicting: 1 reading came again with another value; the first one counts",
         "Clock of D1: corrected by -7200 s",
-        f"Looked at by {some('nurse').hex()} at 00:18, asked since 00:11: blood glucose below 98. had not eaten",
+        f"Alert acknowledged by {some('nurse').hex()} at 00:18, open since 00:11: "
+        "blood glucose below 98. had not eaten",
     ]

@@ -58,4 +58,4 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     assert told["close"]["note"] == "the sensor was loose"
     story = shown.file.getvalue()  # type: ignore[attr-defined]
     assert "reading 4 is missing" in story
-    assert "Nurse Lee has looked" in story
+    assert "Nurse Lee has acknowledged" in story

@@ -113,7 +113,7 @@ def test_a_serial_number_is_typed_in_many_ways() -> None:
 
 def test_nobody_gets_a_device_in_the_future() -> None:
     refused = run("bind", "0815", "--patient", PETRA, "--since", "2100-01-01", status=2)["error"]
-    assert "still to come" in refused["detail"]
+    assert "is in the future" in refused["detail"]
 
 
 def test_a_plan_is_written_down_and_ended() -> None:

@@ -222,24 +222,24 @@ def test_who_uses_a_device_and_when_it_was_calibrated() -> None:
         (
             {"valueQuantity": {"value": 97, "code": "kg"}},
             "devices.wrong_unit",
-            "valueQuantity: 'kg' is no unit for",
+            "valueQuantity: 'kg' is not a unit for",
         ),
         (
             {"valueQuantity": {"value": "high", "code": "%"}},
             "devices.bad_member",
             "valueQuantity.value: 'high'",
         ),
-        ({"effectiveDateTime": "2026-03-02T12:00"}, "devices.bad_member", "no time with a zone"),
+        ({"effectiveDateTime": "2026-03-02T12:00"}, "devices.bad_member", "the time has no zone"),
         ({"status": "done"}, "devices.bad_member", "Observation.status: 'done' is none of"),
         (
             {"modifierExtension": [{"url": "urn:x"}]},
             "devices.bad_member",
-            "it changes what the reading means",
+            "may change the meaning of the reading",
         ),
         (
             {"valueSampledData": {"origin": {"code": "%"}, "data": "1"}},
             "devices.bad_member",
-            "no time between",
+            "the sampling interval",
         ),
     ],
 )

@@ -83,7 +83,7 @@ def test_a_day_alone_is_a_time_that_is_not_known_better() -> None:
     for taken in ("02.03.2026", "2026-03-02"):
         found = read(value=97, taken=taken)
         assert (found.until_ms or 0) - (found.taken_ms or 0) == 86_400_000
-        with pytest.raises(Refused, match="time of the day"):
+        with pytest.raises(Refused, match="time of day"):
             read_line(line(clock=taken), UTC, NOW_MS)
 
 
@@ -135,19 +135,19 @@ def test_a_document_on_a_line_is_read_as_one() -> None:
         (
             {"value": 97, "unit": "grains", "kind": "glucose"},
             "wrong_unit",
-            "'grains' is no unit for blood glucose",
+            "'grains' is not a unit for blood glucose",
         ),
-        ({"value": 97, "unit": "furlong"}, "wrong_unit", "'furlong' is no unit"),
-        ({"value": "97 furlong"}, "wrong_unit", "'furlong' is no unit"),
-        ({"value": 97, "taken": "yesterday"}, "bad_line", "`taken`: 'yesterday' is no time"),
+        ({"value": 97, "unit": "furlong"}, "wrong_unit", "'furlong' is not a known unit"),
+        ({"value": "97 furlong"}, "wrong_unit", "'furlong' is not a known unit"),
+        ({"value": 97, "taken": "yesterday"}, "bad_line", "`taken`: 'yesterday' is not a time"),
         ({"value": 97, "taken": "3/2/2026 08:00"}, "bad_line", "may be 2026-02-03 or 2026-03-02"),
         ({"value": 97, "arrived": "1970-01-01"}, "bad_line", "`arrived`: the year"),
         ({}, "bad_line", "neither a value nor a clock"),
-        ({"value": "seventy"}, "bad_line", "`value`: 'seventy' is no number"),
+        ({"value": "seventy"}, "bad_line", "`value`: 'seventy' is not a number"),
         ({"value": "1,234", "kind": "steps"}, "bad_line", "may be 1234 or 1.234"),
         ({"value": True}, "bad_line", "`value` must be a number"),
         ({"value": 97, "number": -1}, "bad_line", "`number` must be a whole number"),
-        ({"value": 97, "colour": "red"}, "bad_line", "`colour` is not known here"),
+        ({"value": 97, "colour": "red"}, "bad_line", "`colour` is not a known field"),
         ({"value": 1, "kind": "k" * 200}, "bad_member", "too long"),
         ({"values": {"k" * 300: 1}}, "bad_member", "too long"),
         ({"values": {f"mood {number}": 1 for number in range(65)}}, "bad_member", "too many"),

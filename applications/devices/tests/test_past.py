@@ -42,7 +42,7 @@ def test_a_day_begins_where_the_patients_are() -> None:
 
 @pytest.mark.parametrize("typed", ["14:00", "2026-03-03", "2027-03-02", "2026-03-02T13:00Z"])
 def test_nothing_has_happened_in_the_future(typed: str) -> None:
-    with pytest.raises(Refused, match="still to come"):
+    with pytest.raises(Refused, match="is in the future"):
         past(typed).ms(ms(NOW), BERLIN)
 
 

@@ -50,9 +50,9 @@ def test_a_file_is_drawn_without_a_node(table: Path, tmp_path: Path) -> None:
     ("given", "reason"),
     [
         (["--out", "home.pdf"], "end it with .png or .svg"),
-        (["--out", "home.png", "--what", "glucose"], "there is pressure, pulse"),
+        (["--out", "home.png", "--what", "glucose"], "choose one of pressure, pulse"),
         (["--out", "home.png", "--target", "high"], "such as 70-180"),
-        (["--out", "home.png", "--since", "2027-01-01"], "no readings in this time"),
+        (["--out", "home.png", "--since", "2027-01-01"], "no readings in this period"),
     ],
 )
 def test_what_cannot_be_drawn_says_why(

@@ -56,7 +56,7 @@ async def test_a_reading_is_proved_offline(tmp_path: Path) -> None:
         (b'{"device": "D1"}\n', "a text"),
         ("Uhrzeit;Blutdruck\n".encode("utf-16"), "a text"),
         (proof.receipt, "a receipt"),
-        (raw[:-1], "only a part"),
+        (raw[:-1], "it is truncated"),
         (raw + b"\0", "something else"),
         (b"\x89PNG\r\n\x1a\n\0", "something else"),
         (b"\x92\x05\x05", "something else"),

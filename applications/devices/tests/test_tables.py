@@ -103,18 +103,18 @@ def test_in_the_night_when_clocks_go_back_an_hour_comes_twice(newest_first: bool
     [
         ("", "it is empty"),
         ("time,pulse\n", "no row has a time and a number"),
-        ("2026-03-02 08:00,95\n", "no row names the columns"),
+        ("2026-03-02 08:00,95\n", "the table has no header row"),
         ("day,pulse\n2/3/2026,70\n3/4/2026,71\n", "line 2: '2/3/2026' may be 2026-02-03 or 2026-03-02"),
         ("time;steps\n2026-03-02;10.600\n", r"column 'steps': '10.600' may be 10600 or 10.600"),
-        ("time,weight\n2026-03-02,75\n", "column 'weight' does not say its unit: add kg or"),
+        ("time,weight\n2026-03-02,75\n", "column 'weight' has no unit: add kg or"),
         (
             "time,pulse\n2026-03-02 08:00,70\n2026-03-02 08:01,seventy\n",
             "line 3, column 'pulse': 'seventy' is no",
         ),
         ("time,weight_kg\n2026-03-02 08:00,71,5\n", "line 2 has a value without a column name"),
-        ("time,pulse\n2026-03-02 08:00,70\nsoon,71\n", "line 3: 'soon' is no time"),
+        ("time,pulse\n2026-03-02 08:00,70\nsoon,71\n", "line 3: 'soon' is not a time"),
         ("time,pulse\n2026-03-02 08:00,70\n2026-02-30 08:00,71\n", "line 3: '2026-02-30' is not a date"),
-        ("time,pulse\n46083.5,70\n", "'46083.5' may be one in a spreadsheet's own count"),
+        ("time,pulse\n46083.5,70\n", "'46083.5' may be a spreadsheet date serial"),
     ],
 )
 def test_what_cannot_be_read_names_its_place_and_the_way_out(text: str, reason: str) -> None:
@@ -124,7 +124,7 @@ def test_what_cannot_be_read_names_its_place_and_the_way_out(text: str, reason: 
 
 
 def test_a_unit_of_something_else_is_refused() -> None:
-    with pytest.raises(Refused, match="column 'pulse_kg': 'kg' is no unit for pulse"):
+    with pytest.raises(Refused, match="column 'pulse_kg': 'kg' is not a unit for pulse"):
         table("time,pulse_kg\n2026-03-02 08:00,70\n")
 
 
@@ -148,10 +148,10 @@ def test_what_was_written_is_read_again(rows: list[tuple[int, Decimal]], separat
     [
         (
             b"\xe2\x00\x00\x04\x80\x00\x00\x00",
-            "binary messages of IEEE 11073-20601.* have the gateway write FHIR",
+            "binary IEEE 11073-20601 messages.* configure the gateway to write FHIR",
         ),
         (b"PK\x03\x04...", "save the sheet with the readings as CSV"),
-        (b'// from the meter\n{"heart_rate": 1}', "'// from the meter' stands before the JSON: take it out"),
+        (b'// from the meter\n{"heart_rate": 1}', "'// from the meter' precedes the JSON: remove it"),
     ],
 )
 def test_what_is_no_text_says_what_to_do(raw: bytes, reason: str) -> None:

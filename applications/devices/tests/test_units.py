@@ -62,7 +62,8 @@ def test_a_unit_is_known_however_it_is_written(written: str, code: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("unit", "said"), [("kg", "'kg' is no unit for blood glucose"), ("", "it has no unit for blood glucose")]
+    ("unit", "said"),
+    [("kg", "'kg' is not a unit for blood glucose"), ("", "it has no unit for blood glucose")],
 )
 def test_a_unit_that_does_not_fit_is_refused_by_name(unit: str, said: str) -> None:
     with pytest.raises(Refused, match=said) as refused:

@@ -1,10 +1,10 @@
-"""A patient's day as one record: a Bundle of FHIR R4 with all readings, and a page that says in words what came, what
-is missing, what was corrected, and who looked.
+"""Build a patient's daily record: a FHIR R4 Bundle with all readings and a narrative summary.
 
-Readings stand there by the gateway's clock. Those that follow each other in equal steps stand together, as the samples
-of one Observation: a glucose sensor's day is forty times shorter so. What is missing stands among them, with the times
-around it, so that nobody draws a line across it. The second value of a reading that came twice has the status
-`registered`, and counts nowhere."""
+The summary reports the readings, gaps, corrections and alerts. Times use the gateway's clock. Evenly spaced
+readings are combined into one SampledData Observation, which makes a glucose sensor's day forty times smaller. Each
+gap is an explicit Observation, so that viewers do not draw a line across it. A conflicting second value has the
+status `registered` and is excluded from statistics.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ from consilium.formats import encode_document as encoded
 MEDIA_TYPE: Final = "application/fhir+json"
 SECOND_MS: Final = 1_000
 DEVICES: Final = "urn:consilium:device"
-"""Of devices that tell no system for what they call themselves."""
+"""The identifier system for devices that do not give one."""
 SAMPLED_MIN: Final = 6
-"""So many readings in equal steps stand together."""
+"""The minimum number of evenly spaced readings that are combined into SampledData."""
 
 
 class Content(NamedTuple):
-    """A day, all of one class. `names` has those of each device."""
+    """The data of one patient's day in one sensitivity category. `names` holds each device's identifiers."""
 
     day: date
     since_ms: int
@@ -49,14 +49,14 @@ class Content(NamedTuple):
 
 
 def header(content: Content) -> HeaderFields:
-    """What is said of the record to those who keep it."""
+    """Build the record's header fields."""
     return HeaderFields(
         "Bundle", "", MEDIA_TYPE, period_start_ms=content.since_ms, period_end_ms=content.until_ms
     )
 
 
 def record(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int) -> bytes:
-    """The day as it goes into the chart."""
+    """Serialise the day as a FHIR Bundle for the chart."""
     resources = [
         encoded(_page(content, patient, author, zone, now_ms)),
         *_observations(content.kept, zone),
@@ -67,7 +67,7 @@ def record(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: i
 
 
 def told(content: Content, zone: Any) -> Iterator[str]:
-    """The day in sentences, the same that a nurse reads."""
+    """Yield the sentences of the day's narrative summary."""
     counted = [one.reading for one in content.kept if Mark.CONTRADICTS not in one.marks]
     for kind in measurements.KINDS:
         found = series.series_of(counted, kind)
@@ -87,7 +87,7 @@ def told(content: Content, zone: Any) -> Iterator[str]:
     if marks[Mark.LATE]:
         yield f"Late by more than an hour: {_many(marks[Mark.LATE], 'reading')}"
     if marks[Mark.UNTIMED]:
-        yield f"Without a clock: {_many(marks[Mark.UNTIMED], 'reading')}, told by when they came"
+        yield f"Without a clock: {_many(marks[Mark.UNTIMED], 'reading')}, shown at the time of arrival"
     if marks[Mark.CONTRADICTS]:
         again = _many(marks[Mark.CONTRADICTS], "reading")
         yield f"Contradicting: {again} came again with another value; the first one counts"
@@ -104,21 +104,23 @@ def told(content: Content, zone: Any) -> Iterator[str]:
 
 
 def look_told(look: Look, zone: Any) -> str:
-    """What became of a look."""
+    """Describe an alert and its outcome in one sentence."""
     since = "" if look.flagged_ms is None else f" since {_clock(look.flagged_ms, zone)}"
     note = f". {look.note}" if look.note else ""
     if look.answered_ms is None:
-        told = "Closed, and nobody looked" if look.state == "closed" else "Nobody has looked yet"
-        return f"{told}, asked{since}: {look.rule}{note}"
+        told = (
+            "Alert closed without acknowledgement" if look.state == "closed" else "Alert not yet acknowledged"
+        )
+        return f"{told}, open{since}: {look.rule}{note}"
     by = f" by {look.answered_by.hex()}" if look.answered_by else ""
-    return f"Looked at{by} at {_clock(look.answered_ms, zone)}, asked{since}: {look.rule}{note}"
+    return f"Alert acknowledged{by} at {_clock(look.answered_ms, zone)}, open{since}: {look.rule}{note}"
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _observations(kept: Sequence[Kept], zone: Any) -> Iterator[bytes]:
-    """All readings, those of equal steps together."""
+    """Yield an Observation for each reading, combining evenly spaced readings into SampledData."""
     for row in sorted(_rows(kept), key=lambda row: row[0].moment_ms):
         first = write_observation(_as_recorded(row[0]), zone)
         if len(row) < SAMPLED_MIN:
@@ -142,7 +144,7 @@ def _observations(kept: Sequence[Kept], zone: Any) -> Iterator[bytes]:
 
 
 def _rows(kept: Sequence[Kept]) -> Iterator[list[Kept]]:
-    """Readings of one device and kind whose numbers follow each other in equal steps of time; each other one alone."""
+    """Group consecutive, evenly spaced readings of one device and type. Every other reading is its own group."""
     rows: dict[Any, list[Kept]] = {}
     for one in kept:
         value = one.reading.values[0] if len(one.reading.values) == 1 else None
@@ -165,7 +167,7 @@ def _continues(row: Sequence[Kept], one: Kept) -> bool:
 
 
 def _is_plain(one: Kept) -> bool:
-    """Whether nothing is to be said of a reading but its value."""
+    """Return whether a reading is final, numbered, instantaneous and unflagged, so that it can become a sample."""
     reading = one.reading
     return (
         not one.marks
@@ -176,7 +178,7 @@ def _is_plain(one: Kept) -> bool:
 
 
 def _as_recorded(one: Kept) -> Reading:
-    """A reading by the gateway's clock. When it arrived is only said where that matters."""
+    """Return a reading with its corrected time. The arrival time is kept only for late or untimed readings."""
     reading = one.reading
     is_odd = one.marks & (Mark.LATE | Mark.UNTIMED)
     until_ms = None if reading.until_ms is None else reading.until_ms + one.moved_ms
@@ -230,7 +232,7 @@ def _numbers(gap: Gap) -> str:
 
 
 def _called(names: Iterable[str]) -> str:
-    """A device as people call it: by the number that is printed on it."""
+    """Return a device's printed serial number."""
     return next(iter(names), "a device").rpartition("|")[2]
 
 

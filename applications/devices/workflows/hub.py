@@ -1,12 +1,12 @@
-"""A gateway at work: it takes in what devices send, anchors it each minute, has people look, and records days.
+"""The device gateway: it receives readings, anchors them every minute, raises alerts and writes daily records.
 
     gateway = Gateway(session, book, owner)
     await gateway.begin()
     outcomes = await gateway.take(readings)
-    await gateway.tick()          # once a minute, or whenever
+    await gateway.tick()  # normally once a minute
 
-What is taken in is in the book before anybody is told so. All else follows from the book, and is tried again until the
-ledger has it: a network that is away for hours, or a program that is killed, loses nothing and doubles nothing.
+Readings are stored before they are acknowledged. All other work is driven from the local database and retried until
+the ledger has it, so an outage or a crash neither loses nor duplicates anything.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from consilium.contracts.api import identity
 from consilium.ledger.api import Refused
 
 SILENCE_MINUTES: Final = 5
-"""So often it is asked whose devices are silent."""
+"""The interval between checks for silent devices."""
 CLOCK_MS_MAX: Final = 5 * MINUTE_MS
-"""So far the gateway's clock and that of a busy network may be apart."""
+"""How far the gateway's clock may lag behind the network's."""
 
 
 class Done(NamedTuple):
-    """What a minute brought: how many minutes were anchored, how many looks flagged, which days recorded."""
+    """The result of one tick: the number of roots anchored, the number of alerts raised and the days recorded."""
 
     anchored: int
     flagged: int
@@ -44,8 +44,11 @@ class Done(NamedTuple):
 
 
 class Gateway:
-    """See the module. `session` is the gateway's; `recorder` that of who records for the institution, None where days
-    are recorded elsewhere. The book keeps what came for `kept_ms`."""
+    """A running device gateway that signs with `session`.
+
+    `recorder` writes daily records for the institution, or is None if they are written elsewhere. Received data is
+    retained for `kept_ms`.
+    """
 
     def __init__(
         self,
@@ -65,25 +68,31 @@ class Gateway:
 
     @property
     def now_ms(self) -> int:
-        """What time it is, by the gateway's clock."""
+        """The current time by the gateway's clock."""
         return self._session.clock_ms
 
     @property
     def minute(self) -> int:
-        """Which minute it is."""
+        """The current minute, counted from 1970."""
         return self.now_ms // MINUTE_MS
 
     async def time_ms(self) -> int:
-        """What time it is, as far as the network bears it out: a clock that is ahead for a moment must not have days
-        recorded, patients called silent, or minutes sealed that are still to come."""
+        """Return the current time, capped at one minute after the latest block.
+
+        A clock that briefly jumps ahead must not cause early daily records, false silence alerts or future batches.
+        """
         return min(self.now_ms, await self._session.tip_ms() + MINUTE_MS)
 
     async def begin(self) -> None:
-        """Begin to listen. Raises Refused `devices.not_a_gateway`, and `devices.clock_behind` where this computer's
-        clock is wrong: it corrects those of devices."""
+        """Check the gateway's identity and clock, and record its start.
+
+        Raises:
+            Refused: `devices.not_a_gateway`, or `devices.clock_behind` because this clock is used to correct the
+                devices' clocks.
+        """
         who = await self._session.identity_of(self._session.identity)
         if who.kind not in (identity.APPLICATION, identity.INSTITUTION):
-            raise contract.NOT_A_GATEWAY(who.kind)  # its minutes would wait in the book for ever
+            raise contract.NOT_A_GATEWAY(who.kind)  # its batches could never be anchored
         ahead_ms = self._session.clock_ms - await self._session.tip_ms()
         if ahead_ms < -CLOCK_MS_MAX:
             raise CLOCK_BEHIND(f"by {-ahead_ms // 1000} s")
@@ -92,12 +101,15 @@ class Gateway:
         await self._book.change(lambda file: minutes.begin(file, gateway, secret, minute))
 
     async def take(self, came: Sequence[Reading | ClockNote]) -> list[Outcome | None]:
-        """Take in what was sent. Once it returns, it is in the book."""
+        """Durably store received readings and clock comparisons, and return their outcomes."""
         return await self._book.take(came, self._session.clock_ms)
 
     async def tick(self, *, is_last: bool = False) -> Done:
-        """Do what is to be done at this minute. With `is_last` it is over, and anchored too. Raises Refused where the
-        network is away, or a clock is wrong."""
+        """Raise alerts, anchor completed minutes, write due daily records and prune old data.
+
+        With `is_last`, the current minute is anchored too. Raises Refused if the network is unreachable or a clock
+        is wrong.
+        """
         async with self._book.alone():
             flagged = await self.flag()
             now_ms = await self.time_ms()
@@ -110,7 +122,7 @@ class Gateway:
         return Done(anchored, flagged, recorded)
 
     async def anchor(self, minute: int) -> int:
-        """Anchor all minutes before this one. Returns how many roots that took."""
+        """Anchor all minutes before `minute` and return the number of roots submitted."""
         gateway, secret = self._session.identity, self._owner.secret
         count = 0
         await self._book.change(partial(minutes.set_right, minute=self.minute))
@@ -124,11 +136,11 @@ class Gateway:
         return count
 
     async def has_news(self) -> bool:
-        """Whether something needs a look that the ledger does not know yet: that is not put off to the next minute."""
+        """Return whether an alert is waiting to be submitted, which should not wait for the next minute."""
         return await self._book.ask(alerts.has_due)
 
     async def flag(self) -> int:
-        """Have the ledger know what needs a look. Returns how many there were."""
+        """Check for silent devices, submit pending alerts to the ledger and return how many were submitted."""
         if self.minute >= self._asked_at + SILENCE_MINUTES:
             now_ms = await self.time_ms()
             self._asked_at = now_ms // MINUTE_MS
@@ -140,18 +152,16 @@ class Gateway:
         return sum(await all_of(self._flag(one, plans[one.plan]) for one in due if one.plan in plans))
 
     async def _flag(self, look: alerts.Look, plan: bytes) -> bool:
-        """Whether the ledger knows of it now."""
+        """Submit one alert and return whether it is now on the ledger."""
         try:
             await client.flag(self._session, look.id, plan)
         except RefusedByLedger as refusal:
             if refusal.code == contract.UNKNOWN_PLAN.code:
-                return False  # it is about to end, and `drop_plan` follows
+                return False  # the plan is ending, and `drop_plan` will close the alert
             if refusal.code != contract.ID_TAKEN.code:
                 raise
             (known,) = await client.looks(self._session, [look.id])
-            if (
-                known is None or known.institution != self._owner.who
-            ):  # else it was flagged before the program ended
+            if known is None or known.institution != self._owner.who:  # otherwise an earlier run submitted it
                 await self._book.change(partial(alerts.draw_anew, look=look.id))
                 return False
         (known,) = await client.looks(self._session, [look.id])
@@ -161,7 +171,7 @@ class Gateway:
 
 
 async def follow(session: Session, book: Book) -> list[alerts.Look]:
-    """What waits for somebody, as the ledger has it now: who answered or closed it elsewhere is in the book then."""
+    """Update the local alerts with acknowledgements and closures from the ledger, and return the open ones."""
     known = [one for one in await book.ask(alerts.waiting) if one.state != "due"]
     found = await client.looks(session, [one.id for one in known])
     for one, look in zip(known, found, strict=True):
@@ -172,7 +182,10 @@ async def follow(session: Session, book: Book) -> list[alerts.Look]:
 
 
 async def asked_by_others(session: Session, book: Book, owner: Owner) -> dict[bytes, contract.Look]:
-    """What other institutions ask this one, or whoever signs here, to look at. Whom it is about, they know."""
+    """Return the open alerts that other institutions have assigned to this institution or to the signer.
+
+    Only the institution that raised an alert knows the patient.
+    """
     for who in dict.fromkeys((owner.who, session.identity)):
         seen = await book.ask(partial(alerts.cursor_of, subject=who))
         named, cursor = await client.asked(session, who, Cursor.parse(seen) if seen else BEFORE_ALL)
@@ -194,5 +207,5 @@ def _keep(file: Connection, look: bytes, told: contract.Look | contract.Looked, 
 
 
 def is_away(refusal: Refused) -> bool:
-    """Whether a refusal says that the network cannot be reached, and nothing else."""
+    """Return whether an error means only that the network is unreachable."""
     return refusal.code.partition(".")[0] in ("mempool", "rpc") or refusal.code == "transaction.expired"

@@ -1,5 +1,6 @@
-"""Where a gateway's messages come from: files, standard input, a port of this computer. One line each, and each gets an
-answer once it is in the book: whoever hears none sends it again, which does no harm.
+"""Feed a gateway from files, standard input or a local TCP port.
+
+Each line is one message and is acknowledged once it is stored. A sender can safely resend an unacknowledged line.
 """
 
 from __future__ import annotations
@@ -30,21 +31,21 @@ HOST: Final = "127.0.0.1"
 CHUNK_BYTES: Final = 256 * 1024
 CONNECTIONS_MAX: Final = 256
 IDLE_S: Final = 3_600.0
-"""Who says nothing for so long connects again."""
+"""Connections that are idle for this long are closed."""
 TAKEN_AT_ONCE: Final = 10_000
 
 Answer = dict[str, Any]
 
 
 class Tally:
-    """What came since somebody looked last."""
+    """Counts of processing outcomes since the last report."""
 
     def __init__(self) -> None:
         self.verdicts: Counter[str] = Counter()
         self.refused: Counter[str] = Counter()
 
     def count(self, outcomes: Sequence[Outcome | None]) -> Answer:
-        """Count what became of a line's readings, and say it."""
+        """Add one line's outcomes to the counts and return the acknowledgement for that line."""
         answer: Counter[str] = Counter()
         for one in outcomes:
             if one is None:
@@ -60,12 +61,12 @@ class Tally:
 
     @property
     def value(self) -> Answer:
-        """As programs read it."""
+        """The counts as a JSON object."""
         return {**{one.value: self.verdicts[one.value] for one in Verdict}, "why": dict(self.refused)}
 
 
 async def take_lines(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally) -> list[Answer]:
-    """Take in lines, and say for each what became of it. A line that cannot be read keeps back no other."""
+    """Process lines and return an acknowledgement for each. An invalid line does not affect the others."""
     read: list[list[Reading | ClockNote] | Refused] = []
     for line in lines:
         try:
@@ -87,8 +88,10 @@ async def take_lines(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tal
 
 
 async def take_file(gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, tally: Tally) -> list[Answer]:
-    """Take in a file of any known format, or of lines. Returns what is wrong, line by line. Raises Refused as
-    `formats.read` where it is a document that cannot be read."""
+    """Process a file in any supported format and return the errors for its invalid lines.
+
+    Raises the errors of `readers.read` if the file is an unreadable document.
+    """
     lines = [one for one in raw.splitlines() if one.strip()]
     if not lines:
         return []
@@ -97,7 +100,7 @@ async def take_file(gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, t
         came: list[Reading | ClockNote] = [*found.clocks, *_told_apart(found.readings)]
         if any(not one.device for one in came):
             if not device:
-                raise Refused("cli.bad_value", "the file does not say which device it is of: add --device")
+                raise Refused("cli.bad_value", "the file does not name its device: add --device")
             came = [one if one.device else msgspec.structs.replace(one, device=device) for one in came]
         for one in came:
             require_readable(one)
@@ -112,7 +115,7 @@ async def take_file(gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, t
 
 
 async def take_input(gateway: Gateway, stream: BinaryIO, zone: tzinfo, tally: Tally) -> None:
-    """Take in lines as they come, until the stream ends. What cannot be read is told on standard error."""
+    """Process lines from a stream until it ends, reporting invalid ones on standard error."""
     rest = b""
     while chunk := await asyncio.to_thread(stream.read1, CHUNK_BYTES):  # type: ignore[attr-defined]
         *lines, rest = (rest + chunk).split(b"\n")
@@ -130,7 +133,7 @@ async def _tell(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: T
 
 @asynccontextmanager
 async def serving(gateway: Gateway, port: int, zone: tzinfo, tally: Tally) -> AsyncIterator[int]:
-    """Take in lines from a port of this computer, and answer each. Gives the port, which is a free one for 0."""
+    """Accept and acknowledge lines on a local port. Yields the port, which is chosen automatically for 0."""
     room = asyncio.Semaphore(CONNECTIONS_MAX)
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -138,18 +141,14 @@ async def serving(gateway: Gateway, port: int, zone: tzinfo, tally: Tally) -> As
             async with room:
                 await _converse(gateway, reader, writer, zone, tally)
         except (OSError, TimeoutError, asyncio.IncompleteReadError):
-            pass  # who is gone sends again what was not answered
+            pass  # a disconnected sender resends whatever was not acknowledged
         finally:
             writer.close()
 
     try:
         server = await asyncio.start_server(answer, HOST, port, limit=LINE_BYTES_MAX)
     except OSError as error:
-        why = (
-            "another program listens there"
-            if error.errno == errno.EADDRINUSE
-            else os.strerror(error.errno or 0)
-        )
+        why = "it is already in use" if error.errno == errno.EADDRINUSE else os.strerror(error.errno or 0)
         raise Refused("cli.bad_value", f"port {port}: {why}") from None
     async with server:
         yield server.sockets[0].getsockname()[1]
@@ -177,7 +176,7 @@ async def _converse(
 
 
 def _is_line(line: bytes, zone: tzinfo) -> bool:
-    """Whether a file that begins so has a message in each line."""
+    """Return whether a file that starts with this line has one message per line."""
     if not line.lstrip().startswith(b"{"):
         return False
     try:
@@ -188,8 +187,10 @@ def _is_line(line: bytes, zone: tzinfo) -> bool:
 
 
 def _told_apart(readings: Sequence[Reading]) -> Sequence[Reading]:
-    """The numbers of a table are those of its lines, and the next export begins with another one. So its readings are
-    known by their time, and by which of that time they are."""
+    """Identify a table's readings by their time and occurrence instead of by row number.
+
+    Row numbers differ between exports, so they cannot be used to detect duplicates.
+    """
     if not all(one.number == place and not one.names for place, one in enumerate(readings, 1)):
         return readings
     seen: Counter[int | None] = Counter()

@@ -1,8 +1,7 @@
-"""Proving an entry to somebody who was not there: that a reading, or who had a device, came in when it did, and was not
-changed since.
+"""Prove to a third party when a reading or device assignment was logged, and that it is unchanged.
 
-The entry hangs in the tree of its minutes, these in the tree over all minutes of their gateway, and the newest root of
-that stands on the ledger, for which a receipt speaks. No node is needed to check it, and no other entry is shown.
+The entry is in its batch's Merkle tree, the batch is in the gateway's history tree, and a ledger receipt certifies
+that tree's latest root. Verification needs no node and reveals no other entry.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ PROOF_BYTES_MAX: Final = 20 * 1024 * 1024
 
 
 class Proof(codec.Wire, frozen=True):
-    """See the module. `receipt` is of the gateway's entry in state."""
+    """The file format of a proof. `receipt` certifies the gateway's state entry."""
 
     version: codec.Uint
     gateway: codec.Bytes16
@@ -37,7 +36,7 @@ class Proof(codec.Wire, frozen=True):
 
 
 class Proved(NamedTuple):
-    """An entry, in which minutes which gateway took it in, and by when that was fixed (block time)."""
+    """A verified entry, its gateway and minute range, and the block time by which it was anchored."""
 
     entry: Entry
     gateway: bytes
@@ -47,12 +46,12 @@ class Proved(NamedTuple):
 
 
 async def prove(session: Session, book: Book, owner: Owner, entry: int) -> bytes:
-    """A proof of an entry, by its number in the book. Raises Refused `devices.not_kept`."""
+    """Build a proof for a log entry number. Raises `devices.not_kept` if it is not anchored or was pruned."""
     gateway, sealed, shown = await book.ask(lambda file: minutes.show(file, owner.secret, entry))
     receipt = await session.rpc.state_receipt(contract.GATEWAYS.key(gateway))
     anchored = _anchored(receipt, session.genesis, gateway)[0]
     if sealed.place >= anchored.count:
-        raise NOT_KEPT("the ledger has certified it in a moment")
+        raise NOT_KEPT("the ledger has not certified it yet; try again shortly")
     leaves = await book.ask(lambda file: minutes.history(file, gateway, anchored.count))
     path = merkle.inclusion_proof_of_hashes(leaves, sealed.place)
     return codec.encode(
@@ -61,9 +60,10 @@ async def prove(session: Session, book: Book, owner: Owner, entry: int) -> bytes
 
 
 def verify(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Proved:
-    """What a proof proves, with the genesis document alone; `trusted` is as for `verify_receipt`.
+    """Verify a proof against the genesis document. `trusted` is as for `verify_receipt`.
 
-    Raises Refused `devices.not_a_proof`, `devices.not_proved`, `codec.newer_version`, `receipt.*`.
+    Raises:
+        Refused: `devices.not_a_proof`, `devices.not_proved`, `codec.newer_version` or `receipt.*`.
     """
     proof = _read(raw)
     anchored, time_ms = _anchored(proof.receipt, genesis, proof.gateway, trusted)
@@ -74,7 +74,7 @@ def verify(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Proved
     if not is_there:
         raise NOT_PROVED("the gateway never anchored such minutes")
     if not entries.hangs_under(proof.shown, proof.root):
-        raise NOT_PROVED("the entry is not among what came in then")
+        raise NOT_PROVED("the entry is not included in the anchored minutes")
     entry = entries.read_entry(proof.shown.entry)
     return Proved(entry, proof.gateway, proof.first, proof.last, time_ms)
 
@@ -86,14 +86,14 @@ def _read(raw: bytes) -> Proof:
         if not raw.strip():
             raise NOT_A_PROOF("it is empty") from None
         if _is_text(raw):
-            raise NOT_A_PROOF("it is a text, and a proof is none") from None
+            raise NOT_A_PROOF("it is a text file, and proofs are binary") from None
         if _is_receipt(raw):
             raise NOT_A_PROOF("it is a receipt: `consilium receipt verify` checks it") from None
     if raw[0] & 0xF >= len(
         Proof.__struct_fields__
-    ):  # a newer one has more behind its version, and never less
+    ):  # a newer format has at least as many fields after its version
         codec.require_known("the proof", codec.leading_version(raw), PROOF_VERSION)
-    raise NOT_A_PROOF("it is something else, or only a part of one")
+    raise NOT_A_PROOF("it is truncated or in another format")
 
 
 def _is_text(raw: bytes) -> bool:

@@ -1,7 +1,7 @@
-"""Days that are over, from the book into the charts of their patients: a record each, sealed as every other.
+"""Write each completed day from the local database to the patient's chart as an encrypted record.
 
-A day is taken out of what is due before its record is written: what comes meanwhile makes it due again. What leaves is
-kept first. So a program that is killed finds out what became of it, and no day is recorded twice, or forgotten.
+A day is removed from the due list before its record is written, so data that arrives meanwhile makes it due again.
+Each transaction is saved in an outbox before it is sent, so after a crash no day is recorded twice or lost.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from consilium.client import (
 from consilium.ledger.api import TRANSACTION_BYTES_MAX, Refused, codec
 
 AT_ONCE: Final = 32
-"""Days that are on their way at a time."""
+"""The number of days that are recorded concurrently."""
 AGAIN_MS: Final = 6 * 60 * 60 * 1000
-"""So long a day waits that the ledger refused."""
+"""The delay before retrying a day that the ledger rejected."""
 AWAY: Final = frozenset({"custodian", "mempool", "rpc", "transaction", "vault"})
 """Prefixes of error codes that indicate a problem with the network rather than with one day's record."""
 GOING_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
@@ -42,7 +42,10 @@ _T = TypeVar("_T")
 
 
 class Going(codec.Wire, frozen=True):
-    """A record on its way. `transaction` is empty until it was signed; `outdated` is the version before."""
+    """The outbox entry of a daily record.
+
+    `transaction` is empty until signed, and `outdated` is the previous version.
+    """
 
     record: codec.Bytes16
     outdated: codec.Bytes16 | None
@@ -60,8 +63,10 @@ class Recorded(NamedTuple):
 
 
 async def record_due(session: Session, book: Book, owner: Owner, now_ms: int) -> list[Recorded]:
-    """Record all days that are due, as the institution or who records for it: within `Book.alone`. Raises Refused where
-    the network is away: nothing is lost, and the next call goes on."""
+    """Record all days that are due. Call it under `Book.alone`, with a session that may write for the institution.
+
+    Raises Refused if the network is unreachable. Nothing is lost, and the next call resumes.
+    """
     found = await _resume(session, book, now_ms)
     together = Together(
         session.rpc,
@@ -76,8 +81,10 @@ async def record_due(session: Session, book: Book, owner: Owner, now_ms: int) ->
 
 
 async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
-    """What all return, once each has ended: also where one of them raises, or nobody wants it any more. What the ledger
-    was told goes on, and whoever comes next would take it for dead."""
+    """Run calls concurrently and wait for all of them, even after an error or cancellation.
+
+    A submitted transaction may still commit, and the next run must not treat it as abandoned.
+    """
     tasks = [asyncio.create_task(one) for one in calls]
     if tasks:
         try:
@@ -164,7 +171,7 @@ class _DayOutbox(NamedTuple):
 
 
 def content_of(file: sqlite3.Connection, day: Day) -> daily_record.Content:
-    """All of a day."""
+    """Load the readings, gaps and alerts of one day."""
     days = Days.of(file)
     since_ms, until_ms = days.bounds(day.number)
     kept = readings(file, day.person, since_ms, until_ms, day.sensitivity)

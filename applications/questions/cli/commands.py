@@ -1,4 +1,4 @@
-"""`consilium questions`: let your patients be counted, ask other institutions, and answer together with them."""
+"""The `consilium questions` commands for federated queries: open tables, send inquiries and answer them."""
 
 from __future__ import annotations
 
@@ -41,32 +41,38 @@ from consilium.client import SECRET_MODE, Session, read_given, write_new
 from consilium.ledger.api import DIGEST_BYTES
 
 SHELF_FOLDER = "questions"
-"""Within a node's folder."""
+"""The answer store's name within a node's folder."""
 
 app = group()
 
 InquiryArgument = Annotated[
-    bytes, argument("INQUIRY", "As `inquiries` lists it.", parser=identifier("an inquiry's id"))
+    bytes,
+    argument("INQUIRY", "An inquiry id, as listed by `inquiries`.", parser=identifier("an inquiry's id")),
 ]
 TableArgument = Annotated[
-    bytes, argument("TABLE", "As `tables` lists it.", parser=identifier("a table's id"))
+    bytes, argument("TABLE", "A table id, as listed by `tables`.", parser=identifier("a table's id"))
 ]
 TableOption = Annotated[
     bytes | None,
     option(
         "--table TABLE",
-        "Which one, where several of this institution's are asked.",
+        "The table to answer for, if the inquiry includes several of yours.",
         parser=identifier("a table's id"),
     ),
 ]
 DocumentArgument = Annotated[
-    bytes, argument("DOCUMENT", "As `publish` says it.", parser=digits(DIGEST_BYTES, "a document's digest"))
+    bytes,
+    argument(
+        "DOCUMENT",
+        "A document digest, as printed by `publish`.",
+        parser=digits(DIGEST_BYTES, "a document's digest"),
+    ),
 ]
 ShelfOption = Annotated[
     Path | None,
     option(
         "--shelf DIR",
-        "Where this institution keeps the answers to which it commits.",
+        "The folder where this institution stores the answers it commits to.",
         show_default="questions, in the node's folder",
     ),
 ]
@@ -74,20 +80,20 @@ ShelfOption = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class _People:
-    """Where the rows come from."""
+    """The source of patient rows: a CSV file, or a list of patients whose charts are read."""
 
     data: Path | None
     patients: Path | None
 
     async def rows(self, session: Session, has: Design) -> Sequence[Row]:
-        """Raises Refused `questions.bad_data`, and as `charts.read`."""
+        """Load the rows. Raises `questions.bad_data`, or any error of `charts.read`."""
         if (self.data is None) == (self.patients is None):
             raise BAD_DATA("name either a table (--data) or patients, whose charts are read (--charts)")
         if self.data is not None:
             return rows.read(read_given(self.data, rows.DATA_BYTES_MAX), has, identity_id)
         patients = patients_in(self.patients or Path())
         if not patients:
-            raise BAD_DATA(f"{self.patients} has no patient's id")
+            raise BAD_DATA(f"{self.patients} contains no patient ids")
         return await charts.read(session, patients, has)
 
 
@@ -96,15 +102,15 @@ def _people(
         Path | None,
         option(
             "--data FILE",
-            "A CSV file with a column `patient` (ids on the ledger), and those that are asked about.",
+            "A CSV file with a `patient` column of ledger ids and the queried columns.",
         ),
     ] = None,
     patients: Annotated[
         Path | None,
         option(
             "--charts PATIENTS",
-            "Read the charts of these patients: a file with an id in each line, or the folder that "
-            "`records import --patients` made.",
+            "Read these patients' charts: a file with one id per line, or the folder created by `records "
+            "import --patients`.",
         ),
     ] = None,
 ) -> _People:
@@ -114,7 +120,7 @@ def _people(
 People = Annotated[_People, Made(_people)]
 
 
-# --- looking ----------------------------------------------------------------------------------------------------------
+# --- viewing ----------------------------------------------------------------------------------------------------------
 
 
 @app.command("tables", epilog=example("consilium questions tables --node demo/node-1"))
@@ -125,21 +131,21 @@ async def tables(
         bytes | None, argument("WHO", "Whose.", parser=identity_id, show_default="all institutions")
     ] = None,
 ) -> Answer:
-    """List what institutions answer questions about, exactly or with noise, and what is left of their budgets."""
+    """List the tables that institutions have opened for queries, with their mode and remaining privacy budget."""
     return output.tables(await client.tables(session, owner))
 
 
 @app.command("inquiries", epilog=example("consilium questions inquiries --node demo/node-0"))
 @signed(by=institution)
 async def inquiries(session: Session) -> Answer:
-    """List what this institution asked, and what it was asked."""
+    """List the inquiries that this institution sent or received."""
     return output.inquiries(await client.inquiries(session))
 
 
 @app.command("show", epilog=example("consilium questions show 5b0c… --node demo/node-1"))
 @unsigned
 async def show(session: Session, inquiry: InquiryArgument) -> Answer:
-    """Show what institutions answered together, who has yet to, and who departed from what they committed to."""
+    """Show an inquiry's combined results and each institution's status, including broken commitments."""
     return output.inquiry(await queries.inquiry(session, inquiry))
 
 
@@ -148,13 +154,13 @@ async def show(session: Session, inquiry: InquiryArgument) -> Answer:
 async def cost(
     session: Session,
     micro_rho: Annotated[
-        int, argument("COST", "Of one inquiry, in micro-rho.", min=1, max=contract.BUDGET_MAX)
+        int, argument("COST", "The cost of one inquiry, in micro-rho.", min=1, max=contract.BUDGET_MAX)
     ],
     answers: Annotated[
-        int, option("--answers", "So many of the same cost.", min=1, max=privacy_budget.ANSWERS_MAX)
+        int, option("--answers", "The number of answers at this cost.", min=1, max=privacy_budget.ANSWERS_MAX)
     ] = 1,
 ) -> Answer:
-    """Say how much noise a count has at a cost, and what so many answers together tell about a person at most."""
+    """Show a count's margin of error at a given privacy cost, and the total privacy loss of several answers."""
     asked = design.design_of({"columns": {"sex": {}}, "questions": [{"count": {}}]})
     (spread,) = privacy_budget.scales(asked, micro_rho)
     epsilon = privacy_budget.epsilon_of_gaussian(spread.count, answers)
@@ -166,13 +172,13 @@ async def cost(
         "micro_rho": micro_rho * answers,
     }
     said = (
-        f"± {margin:.1f} persons, nineteen times of twenty. {answers} such answers cost {micro_rho * answers:,} "
+        f"± {margin:.1f} patients with 95% confidence. {answers} such answers cost {micro_rho * answers:,} "
         f"micro-rho: epsilon {epsilon:.3f} at delta {privacy_budget.DELTA:g}"
     )
     return Answer(value, said)
 
 
-# --- what may be asked ------------------------------------------------------------------------------------------------
+# --- tables -----------------------------------------------------------------------------------------------------------
 
 
 @app.command("publish", epilog=example("consilium questions publish asthma.json --node demo/node-3"))
@@ -180,10 +186,10 @@ async def cost(
 async def publish(
     session: Session,
     file: Annotated[
-        Path, argument("FILE", "Columns, and the list of questions: JSON, as the README has it.")
+        Path, argument("FILE", "A JSON file of columns and questions. The README has an example.")
     ],
 ) -> Answer:
-    """Publish what a study asks, so that institutions can open tables for it."""
+    """Publish a study's columns and questions so that institutions can open tables for it."""
     digest = await client.publish(session, read_given(file, design.FILE_BYTES_MAX))
     return Answer({"document": digest.hex()}, f"document {digest.hex()}")
 
@@ -191,9 +197,9 @@ async def publish(
 @app.command("check", epilog=example("consilium questions check 5b0c… --data asthma.csv --node demo/node-0"))
 @signed(by=institution)
 async def check(session: Session, document: DocumentArgument, people: People) -> Answer:
-    """Count for this institution alone, and see which answers would single somebody out, and what to ask instead.
+    """Count locally and show which answers could identify a patient, with safer alternatives.
 
-    The ledger is asked for each patient whether they permit research. Nothing else leaves.
+    Each patient's research consent is checked on the ledger. No other data leaves the institution.
     """
     has = await client.read_document(session, document)
     return output.counting(await client.check(session, has, await people.rows(session, has)))
@@ -209,7 +215,7 @@ async def check(session: Session, document: DocumentArgument, people: People) ->
 @signed(by=institution)
 async def open_(
     session: Session,
-    name: Annotated[str, argument("NAME", "Your own for it. A name serves once.")],
+    name: Annotated[str, argument("NAME", "Your name for the table. It cannot be reused.")],
     document: DocumentArgument,
     people: People,
     until: options.Until,
@@ -218,7 +224,7 @@ async def open_(
         int,
         option(
             "--budget",
-            "Answer any question with noise, until so many micro-rho are spent.",
+            "Answer any question with added noise, up to this budget in micro-rho.",
             min=0,
             max=contract.BUDGET_MAX,
             show_default="none: exact answers to the list",
@@ -228,19 +234,20 @@ async def open_(
         list[str] | None,
         option(
             "--asker WHO",
-            "Who may ask; may be given again.",
+            "An institution that may query the table. Repeatable.",
             autocompletion=completion.names,
             show_default="all institutions",
         ),
     ] = None,
     leave_out: Annotated[
-        bool, option("--leave-out", "Open it even if some answers of the list have to be withheld.")
+        bool, option("--leave-out", "Open the table even if some answers must be withheld.")
     ] = False,
     shelf: ShelfOption = None,
 ) -> Answer:
-    """Let your patients be counted: exactly, by a published list, or with noise, from a budget. Never both.
+    """Open a table for queries: exact answers to a published list, or noisy answers within a privacy budget.
 
-    A list is tried as a whole first: nothing is opened if an answer would single somebody out.
+    A table never does both. An exact list is checked first, and is not opened if an answer could identify a
+    patient.
     """
     has = await client.read_document(session, document)
     table = await client.open(
@@ -262,7 +269,7 @@ async def open_(
 @app.command("close", epilog=example("consilium questions close 5b0c… --node demo/node-0"))
 @signed(by=institution)
 async def close(session: Session, table: TableArgument) -> Answer:
-    """Let nobody ask a table any more. It cannot be opened again."""
+    """Close a table to further queries. It cannot be reopened."""
     done = await client.close(session, table)
     return Answer({"table": table.hex(), **committed(done)}, f"table {table.hex()} is closed")
 
@@ -280,26 +287,35 @@ async def close(session: Session, table: TableArgument) -> Answer:
 @signed(by=institution)
 async def ask(
     session: Session,
-    asked: Annotated[list[str], argument("TABLE…", "One or several, as `tables` lists them.")],
+    asked: Annotated[list[str], argument("TABLE…", "One or more table ids, as listed by `tables`.")],
     questions: Annotated[
         Path | None,
         option(
             "--questions FILE",
-            "What is asked of tables that answer with noise: JSON, as the README has it.",
+            "A JSON file of questions for noisy tables. The README has an example.",
             show_default="the tables' own list",
         ),
     ] = None,
     price: Annotated[
-        int, option("--cost", "What each table spends on it, in micro-rho.", min=0, max=contract.BUDGET_MAX)
+        int,
+        option(
+            "--cost",
+            "The privacy budget that each table spends, in micro-rho.",
+            min=0,
+            max=contract.BUDGET_MAX,
+        ),
     ] = 0,
     to_commit: Annotated[
-        int, option("--commit-within TIME", "How long institutions can commit.", parser=duration)
+        int,
+        option(
+            "--commit-within TIME", "How long institutions have to commit to their answers.", parser=duration
+        ),
     ] = "7d",  # type: ignore[assignment]
     to_open: Annotated[
-        int, option("--open-within TIME", "And then, open their answers.", parser=duration)
+        int, option("--open-within TIME", "How long they then have to reveal them.", parser=duration)
     ] = "7d",  # type: ignore[assignment]
 ) -> Answer:
-    """Ask institutions all at once. None sees another's answer before it has committed to its own."""
+    """Send an inquiry to several tables. Each institution commits to its answer before it sees any other."""
     read = identifier("a table's id")
     raw = None if questions is None else read_given(questions, design.FILE_BYTES_MAX)
     tables_ = [read(one) for one in asked]
@@ -319,7 +335,7 @@ async def commit(
     table: TableOption = None,
     shelf: ShelfOption = None,
 ) -> Answer:
-    """Count for an inquiry, and commit to the answer. Whoever has withdrawn is not in it."""
+    """Compute this institution's answer and commit to it, excluding patients who have withdrawn consent."""
     has = await client.asked_of(session, inquiry, table)
     found = await client.commit(
         session, inquiry, await people.rows(session, has), _shelf(chosen, shelf), table
@@ -337,9 +353,9 @@ async def reveal(
     table: TableOption = None,
     shelf: ShelfOption = None,
 ) -> Answer:
-    """Open the answer to which this institution committed, once all have, or their time is over."""
+    """Reveal this institution's answer, once all have committed or the commit deadline has passed."""
     done = await client.reveal(session, inquiry, _shelf(chosen, shelf), table)
-    return Answer({"inquiry": inquiry.hex(), **committed(done)}, "the answer is open: `show` has it")
+    return Answer({"inquiry": inquiry.hex(), **committed(done)}, "the answer is revealed: see it with `show`")
 
 
 @app.command(
@@ -352,26 +368,29 @@ async def reveal(
 async def extract(
     session: Session,
     file: Annotated[
-        Path, argument("PROMISE", "Columns, and how alike persons are: JSON, as the README has it.")
+        Path,
+        argument(
+            "PROMISE", "A JSON file of columns and a k-anonymity requirement. The README has an example."
+        ),
     ],
     people: People,
     out: options.OutFile,
 ) -> Answer:
-    """Take an extract for work in this institution, if it is still as anonymous as promised.
+    """Write an extract for internal use, if it still meets its k-anonymity requirement.
 
-    Type it before every use: one person who withdraws can break the promise for others.
+    Run this before every use, because one patient's withdrawal can break the guarantee for others.
     """
     promised = design.read(read_given(file, design.FILE_BYTES_MAX))
     found = await client.extract(session, promised, await people.rows(session, promised))
     write_new(out, rows.written(promised, found), SECRET_MODE)
     return Answer(
         {"persons": len(found), "out": str(out)},
-        f"{out} has {len(found)} persons, {promised.k} alike at least",
+        f"{out} has {len(found)} patients, in groups of at least {promised.k}",
     )
 
 
 def _shelf(chosen: Node, named: Path | None) -> Shelf:
-    """Raises Refused `questions.not_on_shelf` where nobody says where it is."""
+    """Return the answer store. Raises `questions.not_on_shelf` if neither --shelf nor a node folder is given."""
     folder = folder_of(chosen)
     if named is None and folder is None:
         raise SHELF("--node is an address: name a folder")

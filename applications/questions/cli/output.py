@@ -1,4 +1,4 @@
-"""What commands of questions say, to people and to programs."""
+"""Text and JSON output of the `consilium questions` commands."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ STANDING: Final[Mapping[str, str]] = {
     "waiting": "has yet to commit",
     "committed": "has committed",
     "answered": "has answered",
-    "departed": "DEPARTED: opened something else than it committed to",
-    "silent": "SILENT: committed to nothing in time",
-    "unopened": "SILENT: did not open what it committed to",
+    "departed": "DEPARTED: revealed an answer that does not match its commitment",
+    "silent": "SILENT: did not commit in time",
+    "unopened": "SILENT: did not reveal its answer in time",
 }
-"""Where an institution stands, in words. What is in capitals names who did not do what they were to do."""
+"""The description of each status. Capitals mark an institution that broke the protocol."""
 
 
 def tables(found: Sequence[Table]) -> Answer:
-    """Each in a line, and its columns below."""
+    """Format one row per table, with its mode, columns and owner."""
     value = [
         {
             "table": one.id.hex(),
@@ -53,12 +53,12 @@ def tables(found: Sequence[Table]) -> Answer:
         for one in found
     ]
     if not found:
-        return Answer(value, "Nobody answers questions.")
+        return Answer(value, "No tables are open for queries.")
     return Answer(value, table("Tables", ("table", "about", "answers", "columns", "by"), rows))
 
 
 def inquiries(found: Sequence[tuple[bytes, Inquiry]]) -> Answer:
-    """Each in a line."""
+    """Format one row per inquiry, with its commitments and deadlines."""
     value = [
         {
             "inquiry": one.hex(),
@@ -79,14 +79,14 @@ def inquiries(found: Sequence[tuple[bytes, Inquiry]]) -> Answer:
         for one, about in found
     ]
     if not found:
-        return Answer(value, "Nothing was asked.")
+        return Answer(value, "There are no inquiries.")
     return Answer(
-        value, table("Inquiries", ("inquiry", "committed", "commit until", "open until", "by"), rows)
+        value, table("Inquiries", ("inquiry", "committed", "commit until", "reveal until", "by"), rows)
     )
 
 
 def inquiry(found: Asked) -> Answer:
-    """What everybody said together, and where each institution stands."""
+    """Format an inquiry's combined results and each institution's status."""
     sites = [
         {"table": one.table.id.hex(), "owner": one.table.about.owner.hex(), "standing": one.standing}
         for one in found.sites
@@ -101,7 +101,7 @@ def inquiry(found: Asked) -> Answer:
 
 
 def counting(found: Counting) -> Answer:
-    """What an institution would say, to itself alone."""
+    """Format the counts of a local check, with the reason for each withheld one."""
     cells = found.counted.cells
     numbers = [number for number, one in enumerate(found.design.questions, 1) for _ in one.cells]
     labels = results.labels(found.design)
@@ -117,17 +117,21 @@ def counting(found: Counting) -> Answer:
         (number, label, "withheld" if one.count is None else one.count, one.told)
         for number, label, one in zip(numbers, labels, cells, strict=True)
     ]
-    said = f"{found.persons} persons are counted. {found.left_out} have not permitted research, and are not."
+    said = (
+        f"{found.persons} patients are counted. {found.left_out} are excluded because they have not "
+        "consented to research."
+    )
     return Answer(value, Group(said, table("", ("question", "who", "count", "why"), rows)))
 
 
 def committed(found: Counting | None) -> str:
-    """That an institution has committed, and what will be withheld."""
+    """Confirm a commitment and list the counts that will be withheld."""
     if found is None:
-        return "committed to the answer that was made before"
+        return "committed to the previously saved answer"
     withheld = [f"  question {number}: {cell.told}" for number, cell in found.withheld]
     persons = (
-        f"committed to an answer about {found.persons} persons; {found.left_out} have not permitted research"
+        f"committed to an answer about {found.persons} patients; {found.left_out} have not consented to "
+        "research"
     )
     return "\n".join([persons, *(["withheld:", *withheld] if withheld else [])])
 

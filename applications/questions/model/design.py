@@ -1,13 +1,14 @@
-"""What may be asked, as files say it: the columns of a table, and the questions about them. Never SQL.
+"""Parse a study design: a table's columns and the questions about them. Requesters never supply SQL.
 
     {"title": "Asthma in four hospitals", "smallest": 11,
-     "columns": {"sex": {"values": ["female", "male"]}, "age": {"from": 0, "to": 120}, "diagnoses": {"several": true}},
+     "columns": {"sex": {"values": ["female", "male"]}, "age": {"from": 0, "to": 120}, "diagnoses": {"several":
+     true}},
      "questions": [{"count": {"diagnoses": "195967001", "age": {"from": 30}}},
                    {"histogram": "age", "step": 10, "where": {"sex": "female"}},
                    {"mean": "age", "where": {"diagnoses": "195967001"}}]}
 
-Numbers are whole inside: `digits` says how many places behind the point a column has. A word is the same in any letter
-case. Each question falls into *cells*, groups of persons that are counted: one, or of a histogram one for each bar.
+Numbers are stored as scaled integers, and `digits` is a column's number of decimal places. Text values ignore case.
+Each question consists of *cells*, the groups of patients to count: one cell, or one per histogram bar.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ SMALLEST_MIN: Final = 2
 COLUMNS_MAX: Final = 32
 QUESTIONS_MAX: Final = 64
 CELLS_MAX: Final = 128
-"""Of all questions together."""
+"""The maximum number of cells over all questions."""
 VALUES_MAX: Final = 256
 CHARS_MAX: Final = 200
 DIGITS_MAX: Final = 6
 NUMBER_MAX: Final = 10**12
-"""Of a number without its point."""
+"""The maximum magnitude of a scaled integer."""
 PATIENT: Final = "patient"
 
 _THOUSANDS: Final = re.compile(r"[+-]?[1-9][0-9]{0,2},[0-9]{3}")
@@ -44,7 +45,7 @@ VERBS: Final[tuple[Verb, ...]] = ("count", "histogram", "mean")
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """What a table has of each person: a word, a number, or several words. `source` says where charts have it."""
+    """A table column holding a text value, a number or several text values. `source` locates it in a chart."""
 
     name: str
     kind: Kind
@@ -55,26 +56,27 @@ class Column:
     source: str = ""
 
     def number(self, text: object) -> int:
-        """A number as people write it, without its point. Raises ValueError."""
+        """Parse a decimal number into the column's scaled integer. Raises ValueError if it is invalid or ambiguous."""
         said = str(text).strip()
         if _THOUSANDS.fullmatch(said) and self.digits < 3:
             raise ValueError(f"{said!r} could be two numbers: write it without a comma, or with a point")
         try:
             scaled = Decimal(said.replace(",", ".")).scaleb(self.digits)
-            if abs(scaled) <= NUMBER_MAX:  # before it is made whole, which takes minutes for a huge exponent
+            # check first, because converting a huge exponent to an integer takes minutes
+            if abs(scaled) <= NUMBER_MAX:
                 return int(scaled.to_integral_value())
         except ArithmeticError:
-            raise ValueError(f"{said[:CHARS_MAX]!r} is no number") from None
+            raise ValueError(f"{said[:CHARS_MAX]!r} is not a number") from None
         raise ValueError(f"{said[:CHARS_MAX]!r} is too long")
 
     def written(self, number: int) -> str:
-        """The same with its point."""
+        """Format a scaled integer as a decimal number."""
         return str(Decimal(number).scaleb(-self.digits))
 
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """Who counts, by one column: who has one of the words, or a number from `low` and below `high`."""
+    """A condition on one column: the value is one of `words`, or is at least `low` and below `high`."""
 
     column: int
     words: tuple[str, ...] = ()
@@ -83,12 +85,15 @@ class Filter:
 
 
 Group = tuple[Filter, ...]
-"""Persons for whom all of it holds, at most one filter for each column; all persons, if there is none."""
+"""The patients who match all these filters, with at most one per column. An empty group matches all patients."""
 
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """One question: `column` is of what a histogram or mean is, `bars` what each bar of a histogram has."""
+    """A count, histogram or mean.
+
+    `column` is the histogram's or mean's column, and `bars` has a filter for each bar.
+    """
 
     verb: Verb
     where: Group = ()
@@ -97,7 +102,7 @@ class Question:
 
     @property
     def cells(self) -> list[Group]:
-        """The groups that it counts."""
+        """The groups of patients that this question counts."""
         if self.verb != "histogram":
             return [self.where]
         others = tuple(one for one in self.where if one.column != self.column)
@@ -106,8 +111,11 @@ class Question:
 
 @dataclass(frozen=True, slots=True)
 class Design:
-    """What a table has, and what is asked of it. `smallest` is the smallest exact count that may leave. Where a table
-    promises to be anonymous, each person shares all of `alike` with `k` - 1 others at least."""
+    """A table's columns and questions.
+
+    `smallest` is the smallest non-zero exact count that may be released. For k-anonymity, each patient must share
+    the values of the `alike` columns with at least `k` - 1 others.
+    """
 
     title: str
     columns: tuple[Column, ...]
@@ -118,11 +126,11 @@ class Design:
 
     @property
     def cells(self) -> list[Group]:
-        """Those of all questions, in order."""
+        """The cells of all questions, in order."""
         return [cell for question in self.questions for cell in question.cells]
 
     def place(self, name: str) -> int:
-        """Which column has this name. Raises Refused `questions.bad_questions`."""
+        """Return the index of the named column. Raises `questions.bad_questions` if there is none."""
         for place, column in enumerate(self.columns):
             if column.name == word(name):
                 return place
@@ -131,8 +139,11 @@ class Design:
 
 
 def after(design: Design, earlier: Sequence[Design]) -> Design:
-    """A design whose questions stand behind those of others, which are about some of the same persons. Raises Refused
-    `questions.other_list` where it lacks one of their columns."""
+    """Return `design` with the questions of earlier designs about overlapping patients placed before its own.
+
+    Raises:
+        Refused: `questions.other_list` if `design` lacks a column that those questions use.
+    """
     questions: list[Question] = []
     for other in earlier:
         places = {place: _same(design, other.columns[place]) for place in _asked_columns(other)}
@@ -150,7 +161,7 @@ def _asked_columns(design: Design) -> set[int]:
 
 
 def _same(design: Design, column: Column) -> int:
-    """Where a design has this very column, wherever charts have it."""
+    """Return the index of the column with the same definition, ignoring its chart source."""
     for place, one in enumerate(design.columns):
         if replace(one, source="") == replace(column, source=""):
             return place
@@ -158,12 +169,15 @@ def _same(design: Design, column: Column) -> int:
 
 
 def word(value: object) -> str:
-    """A word as it is compared: in any letter case, without spaces around it."""
+    """Normalise the case and whitespace of a text value for comparison."""
     return " ".join(str(value).split()).casefold()
 
 
 def read(raw: bytes, about: Design | None = None) -> Design:
-    """A design, or questions `about` the columns of one. Raises Refused `questions.bad_questions`."""
+    """Parse a design file, or questions `about` an existing design.
+
+    Raises `questions.bad_questions` if it is invalid.
+    """
     try:
         said = text_files.read_json(raw, "the file", Decimal)
     except (ValueError, ArithmeticError) as error:
@@ -174,7 +188,7 @@ def read(raw: bytes, about: Design | None = None) -> Design:
 
 
 def design_of(said: Mapping[str, Any], about: Design | None = None) -> Design:
-    """The same of what a file says."""
+    """Build a design from parsed JSON, with the same checks as `read`."""
     _only(said, ("title", "columns", "questions", "smallest", "anonymous"), "the file")
     if about is None:
         columns = _columns(said.get("columns"))
@@ -185,7 +199,7 @@ def design_of(said: Mapping[str, Any], about: Design | None = None) -> Design:
         )
     smallest = _whole(said.get("smallest", known.smallest), "smallest", SMALLEST_MIN, NUMBER_MAX)
     k, alike = known.k, known.alike
-    # A table's promise is its own. Whether one that who asks chose is kept would tell a count without noise.
+    # Only the table sets its anonymity requirement. Testing one that a requester chose would leak an exact count.
     if about is None and "anonymous" in said:
         k, alike = _promise(said["anonymous"], known)
     asked = said.get("questions", [])
@@ -204,12 +218,12 @@ def design_of(said: Mapping[str, Any], about: Design | None = None) -> Design:
 def _columns(said: Any) -> tuple[Column, ...]:
     named = _object(said, "columns")
     if not 0 < len(named) <= COLUMNS_MAX:
-        raise BAD_QUESTIONS(f"columns: a table has 1 to {COLUMNS_MAX}")
+        raise BAD_QUESTIONS(f"columns: a table must have 1 to {COLUMNS_MAX}")
     columns = tuple(_column(word(name), one) for name, one in named.items())
     names = [one.name for one in columns]
     if len(set(names)) < len(names) or not all(names) or PATIENT in names:
         raise BAD_QUESTIONS(
-            f"columns: each needs a name of its own, and none is {PATIENT!r}: that is nothing to ask"
+            f"columns: each needs a unique name, and {PATIENT!r} is reserved and cannot be queried"
         )
     return columns
 
@@ -239,7 +253,7 @@ def _promise(said: Any, design: Design) -> tuple[int, tuple[int, ...]]:
     _only(about, ("k", "by"), "anonymous")
     names = about.get("by", [column.name for column in design.columns])
     if not isinstance(names, list) or not names:
-        raise BAD_QUESTIONS("anonymous: `by` lists the columns by which somebody could be recognised")
+        raise BAD_QUESTIONS("anonymous: `by` must list the columns that could identify a patient")
     alike = tuple(dict.fromkeys(design.place(str(name)) for name in names))
     return _whole(about.get("k"), "anonymous, k", 2, NUMBER_MAX), alike
 
@@ -252,7 +266,7 @@ def _question(said: Any, number: int, design: Design) -> Question:
     about = _object(said, where)
     verbs = [verb for verb in VERBS if verb in about]
     if len(verbs) != 1:
-        raise BAD_QUESTIONS(f"{where}: it asks for one of {', '.join(VERBS)}")
+        raise BAD_QUESTIONS(f"{where}: it must ask for exactly one of {', '.join(VERBS)}")
     (verb,) = verbs
     if verb == "count":
         _only(about, (verb,), where)
@@ -271,7 +285,7 @@ def _question(said: Any, number: int, design: Design) -> Question:
 
 
 def _bars(place: int, column: Column, step: Any, where: str) -> tuple[Filter, ...]:
-    """Nobody is in two of them: a person changes one bar alone."""
+    """Build a histogram's bars. They are disjoint, so one patient affects only one bar."""
     if column.kind == "words":
         raise BAD_QUESTIONS(f"{where}: a person has several {column.name}; count each of them")
     if column.kind == "word":
@@ -282,8 +296,8 @@ def _bars(place: int, column: Column, step: Any, where: str) -> tuple[Filter, ..
         return tuple(Filter(place, (value,)) for value in column.values)
     width = _number(column, step if step is not None else 0, where)
     if width <= 0 or (column.high - column.low) // width >= CELLS_MAX:
-        raise BAD_QUESTIONS(f"{where}: a histogram of numbers has a `step`, and less than {CELLS_MAX} bars")
-    # Who has the highest number is in the last bar.
+        raise BAD_QUESTIONS(f"{where}: a histogram of numbers needs a `step` and fewer than {CELLS_MAX} bars")
+    # The last bar includes the column's maximum.
     return tuple(
         Filter(place, low=low, high=min(low + width, column.high + 1))
         for low in range(column.low, column.high + 1, width)
@@ -322,7 +336,7 @@ def _filter(place: int, wanted: Any, where: str, design: Design) -> Filter:
     return Filter(place, low=low, high=high)
 
 
-# --- what files may have ----------------------------------------------------------------------------------------------
+# --- validation -------------------------------------------------------------------------------------------------------
 
 
 def _object(said: Any, where: str) -> Mapping[str, Any]:
@@ -332,9 +346,9 @@ def _object(said: Any, where: str) -> Mapping[str, Any]:
 
 
 def _only(said: Mapping[str, Any], known: Sequence[str], where: str) -> None:
-    """A misspelt condition would ask for something else."""
+    """Reject unknown keys, because a misspelt condition would silently change the question."""
     if unknown := next((str(one) for one in said if one not in known), None):
-        raise BAD_QUESTIONS(f"{where}: {unknown[:CHARS_MAX]!r} is none of {', '.join(known)}")
+        raise BAD_QUESTIONS(f"{where}: {unknown[:CHARS_MAX]!r} is not one of {', '.join(known)}")
 
 
 def _text(said: Any) -> str:

@@ -1,16 +1,15 @@
-"""What exact answers give away about a few, alone and taken together. Pure.
+"""Statistical disclosure control: find exact counts that reveal a small group, alone or in combination.
 
-A count of persons is withheld below the `smallest` that may leave, but not a zero: nobody is singled out by that. Nor
-may such a count follow from others: whoever knows how many have breast cancer, and how many of them are women, knows of
-the one man.
+A non-zero count below `smallest` is withheld. So is a count from which such a small count could be derived: the
+number of patients with breast cancer and the number of women among them together reveal the one man.
 
-Everything that counts tell together is what can be added up from them with any factors. So the persons are put into
-*atoms*: who is in the same of the counted groups. Each count is a row over the atoms, and the rows are reduced as in
-Gauss's elimination, the atoms with many persons first. What is left without any of these is a statement about a few. If
-it only adds (nobody is subtracted), and about fewer than `smallest`, the newest count is withheld.
+Everything that counts reveal is a linear combination of them. Patients are therefore partitioned into *atoms*, sets
+of patients who are in exactly the same cells. Each count is a row over the atoms, and Gaussian elimination removes
+the large atoms first. If the remaining row has coefficients of one sign and covers fewer than `smallest` patients,
+the newest count is withheld.
 
-An atom without anybody counts too: who asks does not know that it is empty, and so learns nothing from a subtraction
-that happens to come out right.
+Empty atoms are included. The requester does not know that they are empty, and so learns nothing from a subtraction
+that happens to be exact. All functions here are pure.
 """
 
 from __future__ import annotations
@@ -24,9 +23,9 @@ from typing import Final
 from consilium.applications.questions.model.design import Column, Filter, Group
 
 ATOMS_MAX: Final = 2_048
-"""Beyond these, empty atoms are not looked at: then more is withheld than must be, and nothing less."""
+"""Above this number, empty atoms are ignored. That can only cause more counts to be withheld."""
 TOGETHER_MAX: Final = 2
-"""So many of the words that are asked for a person is taken to have at once, where a column has several."""
+"""For a multi-valued column, how many of the queried values one patient is assumed to have at most."""
 
 Number = int | Fraction
 Row = dict[int, Number]
@@ -34,7 +33,7 @@ Row = dict[int, Number]
 
 @dataclass(frozen=True, slots=True)
 class Withheld:
-    """Why a count does not leave: `about` so few persons, by itself or `given` these others (their places)."""
+    """Why a count is withheld: it reveals `about` this many patients, alone or `given` the cells at these indexes."""
 
     about: int
     given: tuple[int, ...] = ()
@@ -42,8 +41,10 @@ class Withheld:
 
 @dataclass(eq=False)
 class Audit:
-    """Which counts may leave. `atoms` has for each set of cells, as a number whose bits are their places, how many
-    persons are in these and no others."""
+    """Decides incrementally which counts may be released.
+
+    `atoms` maps each bitmask of cell indexes to the number of patients who are in exactly those cells.
+    """
 
     atoms: Mapping[int, int]
     smallest: int
@@ -56,12 +57,14 @@ class Audit:
         self._rank = {atom: place for place, atom in enumerate(order)}
 
     def count(self, cell: int) -> int:
-        """How many persons a cell has."""
+        """Return the number of patients in a cell."""
         return sum(persons for atom, persons in self.atoms.items() if atom >> cell & 1)
 
     def admit(self, cell: int, *, is_known: bool = False) -> Withheld | None:
-        """Let a count leave, after those that left before; or say why not. One that `is_known` from an earlier answer
-        is held against those that follow, whether it leaves now or not."""
+        """Admit a count given those already admitted, or return why it must be withheld.
+
+        A count that `is_known` from an earlier answer constrains later counts even if it is withheld now.
+        """
         count = self.count(cell)
         small = Withheld(count) if 0 < count < self.smallest else None
         if small and not is_known:
@@ -77,7 +80,7 @@ class Audit:
             factor = row[pivot]
             row, made = _less(row, known, factor), _less(made, how, factor)
         if not row:
-            return small  # it follows from the others
+            return small  # it is a linear combination of admitted counts
         withheld = small or self._gives_away(cell, row, made)
         if is_known or not withheld:
             self._few.append((row, made))
@@ -90,7 +93,7 @@ class Audit:
         return None
 
     def _with_others(self, row: Row, made: Row) -> Iterable[tuple[Row, Row]]:
-        """A statement about a few, and what follows from it and one or two others of the kind."""
+        """Yield a row over small atoms, and its sums and differences with one or two other such rows."""
         yield row, made
         for size in (1, 2):
             for others in combinations(self._few, size):
@@ -101,7 +104,7 @@ class Audit:
                     yield left, how
 
     def _tells_of(self, row: Row) -> int:
-        """Of how few persons a statement tells; 0 where it singles out nobody."""
+        """Return the size of the small group that a row reveals, or 0 if it reveals none."""
         factors = row.values()
         if not row or (min(factors) < 0 < max(factors)):
             return 0
@@ -112,7 +115,7 @@ class Audit:
 def atoms_of(
     cells: Sequence[Group], columns: Sequence[Column], occupied: Mapping[int, int]
 ) -> dict[int, int]:
-    """The atoms that persons are in, and those in which there could be somebody."""
+    """Return the occupied atoms, plus the possible empty ones if there are not too many."""
     for together in range(TOGETHER_MAX, 0, -1):
         possible = _possible(cells, columns, together)
         if possible is not None:
@@ -121,7 +124,7 @@ def atoms_of(
 
 
 def _possible(cells: Sequence[Group], columns: Sequence[Column], together: int) -> set[int] | None:
-    """In which sets of cells a person can be at once; None where these are too many."""
+    """Return the bitmasks of cells that one patient could be in together, or None if there are too many."""
     everywhere = (1 << len(cells)) - 1
     found = {everywhere}
     for place, column in enumerate(columns):
@@ -144,7 +147,7 @@ def _possible(cells: Sequence[Group], columns: Sequence[Column], together: int) 
 def _values(
     column: Column, filters: Sequence[Filter], together: int
 ) -> Iterable[frozenset[str] | int | None]:
-    """One value for each way in which the filters on a column can hold or not; None is a person without any."""
+    """Yield a representative value for each way that a column's filters can match. None is a missing value."""
     yield None
     if column.kind == "number":
         edges = {edge for one in filters for edge in (one.low, one.high) if edge is not None}
@@ -165,7 +168,7 @@ def _holds(one: Filter, value: frozenset[str] | int | None) -> bool:
 
 
 def _less(row: Row, other: Row, factor: Number) -> Row:
-    """A row without so many times another."""
+    """Return `row` minus `factor` times `other`."""
     left = dict(row)
     for place, value in other.items():
         remaining = left.get(place, 0) - factor * value

@@ -1,12 +1,13 @@
-"""What answers with noise cost, and how much noise a cost buys.
+"""Convert between privacy cost, noise scale and epsilon.
 
-Costs are *rho* of zero-concentrated differential privacy (Bun, Steinke 2016), in millionths: they simply add up, so a
-ledger without fractions can keep them. People know *epsilon* better, which goes with a small chance *delta*. For rho it
-follows from a bound; for answers whose noise is known it is calculated exactly:
+Costs are the *rho* of zero-concentrated differential privacy (Bun, Steinke 2016), in millionths. They add up, so
+the ledger can track them as integers. The more familiar *epsilon*, with a failure probability *delta*, follows from
+rho by a bound, and is calculated exactly if the noise is known:
 
-- Gaussian: n answers with standard deviation s are one with s / sqrt(n), and that has a closed form (Balle, Wang 2018).
-- Laplace: what one answer tells, its privacy loss, is a random number; n of them are added up by their distributions
-  (Sommer, Meiser, Mohammadi 2019), on a fine grid, by Fourier transform.
+- Gaussian: n answers with standard deviation s equal one with s / sqrt(n), which has a closed form (Balle, Wang
+  2018).
+- Laplace: the privacy loss distributions of n answers are convolved on a fine grid by Fourier transform (Sommer,
+  Meiser, Mohammadi 2019).
 """
 
 from __future__ import annotations
@@ -21,30 +22,30 @@ from consilium.applications.questions.model.design import Column, Design
 
 MICRO: Final = 1_000_000
 DELTA: Final = 1e-6
-"""The chance with which epsilon may not hold, if nobody says otherwise: less than one in the persons of any table."""
+"""The default probability that the epsilon bound fails. It is less than one over the size of any table."""
 ANSWERS_MAX: Final = 100_000
 EPSILON_MAX: Final = 1e4
 UPWARDS: Final = 1 + 1e-12
-"""Rounding makes noise larger, never smaller than was paid for."""
+"""A safety factor, so that rounding never makes the noise smaller than the cost requires."""
 SURE: Final = 1.96
-"""Nineteen of twenty answers are within so many standard deviations."""
+"""The number of standard deviations for a 95% confidence interval."""
 _GRID: Final = 2**15
 _TAILS: Final = 12
-"""So many standard deviations of a sum of losses are looked at."""
+"""How many standard deviations of the summed privacy loss the grid covers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """The standard deviations of a question's noise: of each count, and of the sum where it asks for a mean."""
+    """The standard deviations of a question's noise: for each count, and for the sum of a mean."""
 
     count: float
     sum: float = 0.0
 
 
 def scales(design: Design, cost: int) -> list[Spread]:
-    """The noise of each question, if all of a design's together cost so many micro-rho. Each has the same part.
+    """Return each question's noise when a total `cost` in micro-rho is split equally between the questions.
 
-    One person changes one count by 1, and of a histogram one bar; a mean spends half on its count, half on its sum.
+    One patient changes one count or one histogram bar by 1. A mean spends half on its count and half on its sum.
     """
     rho = cost / MICRO / max(1, len(design.questions))
     spreads = []
@@ -59,7 +60,7 @@ def scales(design: Design, cost: int) -> list[Spread]:
 
 
 def reach(column: Column) -> int:
-    """By how much one person changes the sum of a column, from its middle on."""
+    """Return the sensitivity of a column's sum when values are centred on the middle of its range."""
     middle = (column.low + column.high) // 2
     return max(column.high - middle, middle - column.low)
 
@@ -69,16 +70,16 @@ def _scale(change: int, rho: float) -> float:
 
 
 def epsilon_of_rho(rho: float, delta: float = DELTA) -> float:
-    """What a budget of zero-concentrated privacy promises at most."""
+    """Return the upper bound on epsilon for a zero-concentrated privacy budget."""
     return rho + 2 * sqrt(rho * log(1 / delta))
 
 
 def epsilon_of_gaussian(deviation: float, answers: int, delta: float = DELTA) -> float:
-    """What so many counts tell together whose noise is Gaussian."""
+    """Return the combined epsilon of several counts with Gaussian noise."""
     means = sqrt(answers) / deviation
 
     def chance(epsilon: float) -> float:
-        # The second part is a product of something huge and something tiny.
+        # Use logarithms, because the second term multiplies a huge number by a tiny one.
         far = _normal(-epsilon / means - means / 2)
         return _normal(means / 2 - epsilon / means) - (exp(epsilon + log(far)) if far > 0 else 0.0)
 
@@ -86,7 +87,10 @@ def epsilon_of_gaussian(deviation: float, answers: int, delta: float = DELTA) ->
 
 
 def epsilon_of_laplace(scale: float, answers: int, delta: float = DELTA) -> float:
-    """The same with Laplace noise; its scale is not its standard deviation, which is larger by the root of 2."""
+    """Return the combined epsilon of several counts with Laplace noise.
+
+    The standard deviation is `scale` * sqrt(2).
+    """
     each = 1 / scale
     most = answers * each
     width = min(most, answers * each * each / 2 + _TAILS * each * sqrt(answers))
@@ -94,7 +98,7 @@ def epsilon_of_laplace(scale: float, answers: int, delta: float = DELTA) -> floa
     step = each / steps
     losses = [0.0] * (2 * _GRID)
     for place, mass in _losses(each, steps):
-        losses[place] += mass  # from the end for those below zero
+        losses[place] += mass  # negative losses wrap around to the end
     summed = _transformed([one**answers for one in _transformed([complex(one) for one in losses], -1)], 1)
     found = [
         (place * step, max(0.0, one.real / len(losses))) for place, one in enumerate(summed[:_GRID]) if place
@@ -106,7 +110,7 @@ def epsilon_of_laplace(scale: float, answers: int, delta: float = DELTA) -> floa
     return min(most, _smallest(chance, delta))
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _normal(value: float) -> float:
@@ -114,7 +118,7 @@ def _normal(value: float) -> float:
 
 
 def _smallest(chance: Callable[[float], float], delta: float) -> float:
-    """The smallest epsilon whose chance to fail is delta: the larger it is, the smaller is that."""
+    """Find by bisection the smallest epsilon whose failure probability, a decreasing function, is at most `delta`."""
     low, high = 0.0, 1.0
     if chance(low) <= delta:
         return low
@@ -129,8 +133,10 @@ def _smallest(chance: Callable[[float], float], delta: float) -> float:
 
 
 def _losses(each: float, steps: int) -> list[tuple[int, float]]:
-    """The loss of one answer with Laplace noise, on a grid of so many steps up to its largest, `each`. What lies
-    between two points is divided among them, so that its mean stays."""
+    """Discretise the privacy loss of one Laplace answer on a grid of `steps` points up to its maximum, `each`.
+
+    The mass between two points is split between them so that its mean is preserved.
+    """
     found = [(steps, 0.5), (-steps, exp(-each) / 2)]
     for place in range(-steps, steps):
         low, high = place * each / steps, (place + 1) * each / steps
@@ -143,7 +149,7 @@ def _losses(each: float, steps: int) -> list[tuple[int, float]]:
 
 
 def _transformed(values: Sequence[complex], sign: int) -> list[complex]:
-    """Cooley and Tukey's transform, of as many values as a power of 2 has."""
+    """Compute the Cooley-Tukey FFT of a sequence whose length is a power of 2."""
     if len(values) == 1:
         return list(values)
     even, odd = _transformed(values[::2], sign), _transformed(values[1::2], sign)

@@ -1,10 +1,10 @@
-"""Whose data are counted: one row for each patient, as a file of the institution has them.
+"""Read and write an institution's patient rows, one per patient.
 
     patient,sex,age,diagnoses
     5b0c…,female,42,195967001|38341003
 
-What a person has several of stands in one cell, with `|` between. What is empty is not known, and no condition holds
-for it. Rows never leave the institution; whose they are is asked for nothing but consent.
+Several values in a cell are separated by `|`. An empty cell is unknown and matches no condition. Rows never leave
+the institution, and patient ids are used only to check consent.
 """
 
 from __future__ import annotations
@@ -27,21 +27,24 @@ Value = str | int | list[str] | None
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """What a table has of one patient, column by column."""
+    """One patient's values, in column order."""
 
     patient: bytes
     values: tuple[Value, ...]
 
 
 def row(design: Design, patient: bytes, said: Mapping[str, Any]) -> Row:
-    """A row of what is said of somebody, by the names of the columns. Raises ValueError where it is no such value."""
+    """Build a row from values keyed by column name. Raises ValueError if a value does not fit its column."""
     known = {word(name): value for name, value in said.items()}
     return Row(patient, tuple(_value(column, known.get(column.name)) for column in design.columns))
 
 
 def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Row]:
-    """A CSV file, with commas, semicolons or tabs. Raises Refused `questions.bad_data`, and as `patient`, which reads
-    whose a row is."""
+    """Parse a CSV file separated by commas, semicolons or tabs.
+
+    Raises:
+        Refused: `questions.bad_data`, or any error from `patient`, which parses the patient column.
+    """
     names, lines = table(raw)
     if missing := next(
         (one for one in (PATIENT, *(one.name for one in design.columns)) if one not in names), None
@@ -54,7 +57,9 @@ def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Ro
             raise BAD_DATA(f"line {number} names no patient")
         whose = patient(said[PATIENT])
         if whose in seen:
-            raise BAD_DATA(f"lines {seen[whose]} and {number} are of the same patient: each has one")
+            raise BAD_DATA(
+                f"lines {seen[whose]} and {number} are of the same patient: use one row per patient"
+            )
         seen[whose] = number
         try:
             found.append(_listed(design, row(design, whose, said)))
@@ -64,8 +69,7 @@ def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Ro
 
 
 def table(raw: bytes) -> tuple[list[str], list[tuple[int, list[str]]]]:
-    """The names of a file's columns, and its rows with their numbers there, without empty ones. Raises Refused
-    `questions.bad_data`."""
+    """Return a file's column names and its non-empty rows with their line numbers. Raises `questions.bad_data`."""
     try:
         names, found = csv_reader.read_table(raw, [PATIENT])
     except ValueError as error:
@@ -76,19 +80,19 @@ def table(raw: bytes) -> tuple[list[str], list[tuple[int, list[str]]]]:
 
 
 def columns(design: Design, rows: Sequence[Row]) -> list[list[Value]]:
-    """The same by columns, without whose they are."""
+    """Transpose rows into columns, dropping the patient ids."""
     return [[one.values[place] for one in rows] for place in range(len(design.columns))]
 
 
 def written(design: Design, rows: Sequence[Row]) -> bytes:
-    """A CSV file of these rows, in another order each time, without whose they are."""
+    """Serialise rows as CSV in random order, without patient ids."""
     lines = [[_cell(*pair) for pair in zip(design.columns, one.values, strict=True)] for one in rows]
     SystemRandom().shuffle(lines)
     return csv_writer.write([[column.name for column in design.columns], *lines], newline="\n")
 
 
 def _listed(design: Design, read: Row) -> Row:
-    """A file that says `F` where the study says `female` would have no women. Raises ValueError."""
+    """Raise ValueError for a value that the design does not list. Otherwise `F` for `female` would count no women."""
     for column, value in zip(design.columns, read.values, strict=True):
         if column.values and isinstance(value, str) and value not in column.values:
             raise ValueError(

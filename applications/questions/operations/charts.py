@@ -1,8 +1,8 @@
-"""Rows from the institution's own charts, as the ledger lets it read them for research.
+"""Build patient rows from the charts that the institution may read for research.
 
-A column's `source` says where charts have it: `sex`, `age`, a type of FHIR resource, whose codes it has (`Condition`,
-`Procedure`, `MedicationRequest`, …), or `Observation` and a code, whose newest number it has. Only records of the
-general class are read: what is sensitive is counted nowhere.
+A column's `source` is `sex`, `age`, a FHIR resource type whose codes are collected (`Condition`, `Procedure`,
+`MedicationRequest`, …), or `Observation` and a code, for its latest value. Only records in the general category are
+read, so sensitive data is never counted.
 """
 
 from __future__ import annotations
@@ -22,8 +22,11 @@ SEX, AGE, OBSERVATION = "sex", "age", "Observation"
 
 
 async def read(session: Session, patients: Sequence[bytes], design: Design) -> list[Row]:
-    """A row for each of these patients who permits research; `check` and `commit` ask the ledger again. Raises Refused
-    `questions.bad_questions` where a column names no source, and as `read_patient`."""
+    """Return a row for each patient who consents to research. `check` and `commit` verify consent again.
+
+    Raises:
+        Refused: `questions.bad_questions` if a column has no source, or any error from reading a chart.
+    """
     for column in design.columns:
         _source(column)
     today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
@@ -32,7 +35,7 @@ async def read(session: Session, patients: Sequence[bytes], design: Design) -> l
 
 
 def values(resources: Sequence[Resource], design: Design, today: date) -> dict[str, Any]:
-    """What a chart has for each column."""
+    """Extract each column's value from a chart's resources."""
     return {column.name: _value(_source(column), resources, today) for column in design.columns}
 
 
@@ -47,7 +50,7 @@ async def _row(session: Session, design: Design, today: date, patient: bytes) ->
 def _source(column: Column) -> str:
     source = column.source or (column.name if column.name in (SEX, AGE) else "")
     if not source:
-        raise BAD_QUESTIONS(f"column {column.name} does not say where charts have it: give it a `source`")
+        raise BAD_QUESTIONS(f"column {column.name} cannot be read from charts: give it a `source`")
     return source
 
 

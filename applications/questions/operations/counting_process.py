@@ -1,10 +1,8 @@
-"""What runs beside the node, in a process of its own: `python -m
-consilium.applications.questions.operations.counting_process`.
+"""The subprocess that evaluates a query: it reads one JSON task from standard input and writes the answer.
 
-One task comes in on standard input, as JSON, and its answer goes out. DuckDB counts, without files, network or
-extensions, on one core, within MEMORY_MB. What is asked is turned into SQL here, and every word and number of it is a
-parameter. Noise is OpenDP's discrete Gaussian, whose chance is the system's; a true count never leaves a task with
-noise.
+DuckDB counts on one core within MEMORY_MB, with no access to files, the network or extensions. The SQL is generated
+here, and every value is a bound parameter. Noise is OpenDP's discrete Gaussian with system randomness, and a noisy
+task never outputs a true count.
 """
 
 from __future__ import annotations
@@ -21,11 +19,11 @@ from consilium.applications.questions.model.privacy_budget import scales
 
 MEMORY_MB: Final = 512
 INSTEAD_MAX: Final = 8
-"""For so many questions that are refused it is said what would be accepted."""
+"""The maximum number of withheld counts for which an acceptable alternative is suggested."""
 MISSING: Final = 3
-"""The exit code where DuckDB or OpenDP is not installed."""
+"""The exit code if DuckDB or OpenDP is not installed."""
 TOO_MUCH: Final = 4
-"""The exit code where memory did not suffice."""
+"""The exit code if the memory limit is exceeded."""
 SHUT: Final = (
     "temp_directory = ''",
     "autoinstall_known_extensions = false",
@@ -33,7 +31,7 @@ SHUT: Final = (
     "enable_external_access = false",
     "lock_configuration = true",
 )
-"""DuckDB reads and writes no file, and loads nothing."""
+"""The settings that stop DuckDB from accessing files or loading extensions."""
 SMALL: Final = "too small"
 SINCE: Final = "with an earlier answer it gives away a small group"
 ELSEWHERE: Final = "with another table's answers it gives away a small group"
@@ -42,8 +40,11 @@ TYPES: Final = {"word": "VARCHAR", "number": "BIGINT", "words": "VARCHAR[]"}
 
 
 class Task(msgspec.Struct, frozen=True):
-    """A table, by columns, and what is to be done with it: `exact` with what was `told` before, or `noisy` for a `cost`
-    in micro-rho, or `alike`. The first questions, as many as `before` says, are another table's."""
+    """The subprocess's input: a table by columns, and the task in `what`.
+
+    The task is `exact` (given the earlier answers `told`), `noisy` (at a `cost` in micro-rho) or `alike` (anonymity
+    statistics). The first `before` questions belong to other tables.
+    """
 
     design: Design
     values: list[list[Any]]
@@ -54,8 +55,11 @@ class Task(msgspec.Struct, frozen=True):
 
 
 class Cell(msgspec.Struct, frozen=True):
-    """One count. Where it is None, `why` says it to whoever asked, and `instead` what would be answered. `about` so few
-    persons it would have told something, which is for the table's institution alone."""
+    """One count, or None if it is withheld.
+
+    `why` is the public reason and `instead` an acceptable alternative. `about` is the size of the group at risk,
+    which only the table's owner may see.
+    """
 
     count: int | None
     why: str = ""
@@ -64,21 +68,23 @@ class Cell(msgspec.Struct, frozen=True):
 
     @property
     def told(self) -> str:
-        """Why it is withheld, for everybody."""
+        """The public explanation of why the count is withheld."""
         return f"{self.why}; {self.instead} it is answered" if self.instead else self.why
 
 
 class Counted(msgspec.Struct, frozen=True):
-    """All cells in order, and for each question that is a mean the sum of what was asked, from `middle` on."""
+    """A query result: all cells in order and, for each mean, the sum of the values centred on `middle`."""
 
     cells: list[Cell]
     sums: list[int | None]
 
 
 class Alike(msgspec.Struct, frozen=True):
-    """How alike the rows of a table are by some columns: `k` is the size of the smallest group, `single` how many
-    persons are alone in theirs, `few` how many rows are in groups smaller than asked for. `l` is the smallest number of
-    different values that the other columns have within a group."""
+    """Anonymity statistics for rows grouped by some columns.
+
+    `k` is the smallest group's size, `single` counts unique patients, and `few` counts rows in groups below the
+    required size. `l` (l-diversity) is the smallest number of distinct values of another column within a group.
+    """
 
     rows: int
     k: int
@@ -89,7 +95,7 @@ class Alike(msgspec.Struct, frozen=True):
 
 
 class Counter:
-    """A table in memory, and what is counted there."""
+    """An in-memory DuckDB table with the counting queries."""
 
     def __init__(self, design: Design, values: Sequence[Sequence[Any]]) -> None:
         import duckdb
@@ -105,7 +111,7 @@ class Counter:
             self._base.execute(f"INSERT INTO people SELECT {parts}", [list(column) for column in values])
 
     def atoms(self, cells: Sequence[Group]) -> dict[int, int]:
-        """How many persons are in the same cells, by which these are."""
+        """Count the patients by the bitmask of cells that they are in."""
         parts: list[str] = []
         parameters: list[Any] = []
         for cell in cells:
@@ -119,7 +125,7 @@ class Counter:
         return {int(found[::-1] or "0", 2): persons for found, persons in rows}
 
     def sum(self, group: Group, place: int) -> int:
-        """Of a column, from its middle on; what lies outside of its range counts as its nearer end."""
+        """Sum a column over a group, with values clamped to the column's range and centred on its middle."""
         column = self._design.columns[place]
         condition, parameters = self._condition((*group, Filter(place)))
         found = self._base.execute(
@@ -129,7 +135,7 @@ class Counter:
         return int(found[0]) if found else 0
 
     def alike(self, places: Sequence[int], k: int) -> Alike:
-        """See the type."""
+        """Compute the anonymity statistics for grouping by the columns at `places`."""
         by = ", ".join(f"c{place}" for place in places)
         others = [place for place in range(len(self._design.columns)) if place not in places]
         kinds = ", ".join(f"count(DISTINCT coalesce(CAST(c{place} AS VARCHAR), ''))" for place in others)
@@ -143,7 +149,7 @@ class Counter:
         return Alike(*map(int, found or [0] * 6))
 
     def _condition(self, group: Group) -> tuple[str, list[Any]]:
-        """SQL for who is in a group, and its parameters."""
+        """Return the SQL condition for a group, and its parameters."""
         parts: list[str] = []
         parameters: list[Any] = []
         for one in group:
@@ -164,12 +170,12 @@ class Counter:
 
 
 def middle(column: Column) -> int:
-    """Sums are taken from here: so one person changes them by half of the range at most."""
+    """Return the middle of a column's range. Centring on it limits one patient's effect on a sum to half the range."""
     return (column.low + column.high) // 2
 
 
 def counted_group(question: Question, cell: Group) -> Group:
-    """Who counts: for a mean only who has the number."""
+    """Return the group to count for a cell. For a mean, that excludes patients without a value."""
     if (
         question.verb != "mean"
         or question.column is None
@@ -182,9 +188,12 @@ def counted_group(question: Question, cell: Group) -> Group:
 def exact(
     design: Design, counter: Counter, told: Sequence[Sequence[int | None]] = (), before: int = 0
 ) -> Counted:
-    """What may leave of a whole list, in its order. The first questions, as many as `before` says, are taken as
-    answered elsewhere, and not answered here. `told` are earlier answers, whose last counts are those of the last
-    cells: by a difference of a few they would show who has come or withdrawn since."""
+    """Answer a list of questions exactly, withholding every count that could reveal a small group.
+
+    The first `before` questions are treated as answered elsewhere and are not returned. `told` holds earlier
+    answers, aligned with the last cells. A small difference from one of them would reveal who has joined or
+    withdrawn since.
+    """
     cells = _cells(design)
     others = sum(len(one.cells) for one in design.questions[:before])
     audit = Audit(atoms_of(cells, design.columns, counter.atoms(cells)), design.smallest)
@@ -194,7 +203,7 @@ def exact(
             if old is not None:
                 earlier.setdefault(frozenset(cell), set()).add(old)
     found, changed = [Cell(None)] * len(cells), 0
-    # What was told comes first: who asks still knows it, also where it is withheld now.
+    # Audit the previously released counts first, because the requester knows them even if they are withheld now.
     for place in sorted(range(len(cells)), key=lambda one: frozenset(cells[one]) not in earlier):
         count, olds = audit.count(place), earlier.get(frozenset(cells[place]), ())
         withheld = audit.admit(place, is_known=bool(olds))
@@ -203,7 +212,8 @@ def exact(
         ):
             found[place], changed = Cell(None, SINCE, about=few), few
         elif changed and not olds and withheld is None:
-            # It was not tried against those who have left since: beside the earlier answer it could show them.
+            # It was not audited against patients who have since left, and could reveal them with the earlier
+            # answer.
             found[place] = Cell(None, SINCE, about=changed)
         elif withheld is None:
             found[place] = Cell(count)
@@ -220,13 +230,13 @@ def exact(
 
 
 def noisy(design: Design, counter: Counter, cost: int) -> Counted:
-    """All that is asked, with noise that costs so much in all."""
+    """Answer all questions with noise, at a total privacy cost in micro-rho."""
     import opendp.prelude as dp
 
     dp.enable_features("contrib")
 
     def noise(value: int, scale: float) -> int:
-        # OpenDP takes Python's int for 32 bits, which a sum of costs in cents exceeds.
+        # OpenDP treats a Python int as 32 bits, which a sum of costs in cents can exceed.
         add = dp.m.make_gaussian(dp.atom_domain(T="i64"), dp.absolute_distance(T="i64"), scale=scale)
         return int(add(value))
 
@@ -242,11 +252,11 @@ def noisy(design: Design, counter: Counter, cost: int) -> Counted:
     return Counted(cells, sums)
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def broken(design: Design, counter: Counter) -> int:
-    """The size of the smallest group, where the table promises larger ones: somebody has withdrawn. Else 0."""
+    """Return the smallest group's size if the table is no longer k-anonymous, as after a withdrawal, else 0."""
     if design.k <= 1:
         return 0
     alike = counter.alike(design.alike, design.k)
@@ -258,7 +268,7 @@ def _cells(design: Design) -> list[Group]:
 
 
 def _sums(design: Design, counter: Counter, cells: Sequence[Cell]) -> list[int | None]:
-    """Of each mean whose count leaves."""
+    """Return the sum for each mean whose count is released, and None for other questions."""
     sums: list[int | None] = []
     place = 0
     for question in design.questions:
@@ -284,7 +294,7 @@ def _why(withheld: Withheld, design: Design, before: int) -> str:
 def _instead(
     design: Design, counter: Counter, cells: Sequence[Group], found: Sequence[Cell], place: int
 ) -> str:
-    """The first condition without which the question is accepted, beside all that leaves already."""
+    """Suggest the first condition whose removal makes a withheld count safe, given the released counts."""
     kept = [cells[one] for one, cell in enumerate(found) if cell.count is not None]
     for one in cells[place]:
         wider = [*kept, tuple(other for other in cells[place] if other is not one)]
@@ -296,7 +306,7 @@ def _instead(
 
 
 def main() -> int:
-    """Do one task."""
+    """Run one task and return the exit code."""
     task = msgspec.json.decode(sys.stdin.buffer.read(), type=Task)
     try:
         counter = Counter(task.design, task.values)

@@ -1,4 +1,4 @@
-"""Has a table counted in a process of its own (`counting`), which ends with the answer, or when its time is over."""
+"""Run queries in a subprocess (`counting_process`) with a time limit."""
 
 from __future__ import annotations
 
@@ -32,9 +32,12 @@ async def exact(
     told: Sequence[Sequence[int | None]] = (),
     earlier: Sequence[Design] = (),
 ) -> Counted:
-    """The answers to a list of questions, without those that would single somebody out. `values` are the table's
-    columns; `earlier` are other lists about some of the same persons; `told` are counts that were answered before, and
-    end where the cells of `earlier` and `design` together end.
+    """Answer a list of questions exactly, withholding counts that could identify a patient.
+
+    Args:
+        values: The table's columns.
+        told: Earlier answers, aligned with the end of the combined cells of `earlier` and `design`.
+        earlier: Other question lists about some of the same patients.
     """
     every, before = after(design, earlier), sum(len(one.questions) for one in earlier)
     task = Task(
@@ -44,17 +47,17 @@ async def exact(
 
 
 async def noisy(design: Design, values: Sequence[Sequence[Any]], cost: int) -> Counted:
-    """Answers with noise, for so many micro-rho."""
+    """Answer the questions with noise, at a total privacy cost in micro-rho."""
     return await _run(Task(design, [list(one) for one in values], "noisy", cost), Counted)
 
 
 async def alike(design: Design, values: Sequence[Sequence[Any]]) -> Alike:
-    """How alike the rows are by the design's columns `alike`."""
+    """Compute anonymity statistics for the design's `alike` columns."""
     return await _run(Task(design, [list(one) for one in values], "alike"), Alike)
 
 
 async def _run(task: Task, kind: type[_T]) -> _T:
-    """Raises Refused `questions.not_installed`, `questions.too_long`."""
+    """Run a task in the subprocess. Raises `questions.not_installed` or `questions.too_long`."""
     running = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", MODULE),
         stdin=asyncio.subprocess.PIPE,

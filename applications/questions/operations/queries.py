@@ -1,4 +1,4 @@
-"""Tables and inquiries as they stand, with what was published about them, and who has said what."""
+"""Query tables and inquiries, with their published designs and the institutions' answers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from consilium.client import CertifiedState, Session, in_parts, published_docume
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A table that may be asked."""
+    """A table that can be queried, with its ledger state and design."""
 
     id: bytes
     about: AskedTable
@@ -27,7 +27,7 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """An institution in an inquiry, and where it stands with its answer."""
+    """A table in an inquiry, with its owner's answer status."""
 
     table: Table
     standing: Standing
@@ -35,7 +35,7 @@ class Site:
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """An inquiry: what each institution did, and what their answers say together."""
+    """An inquiry with each institution's status and the combined results."""
 
     id: bytes
     about: Inquiry
@@ -44,7 +44,7 @@ class Asked:
 
 
 async def tables(session: Session, owner: bytes | None = None) -> list[Table]:
-    """Those of one institution, or of all."""
+    """Return the open tables of one institution, or of all institutions."""
     state = CertifiedState(session.rpc)
     owners = [owner] if owner else await state.judge(contract.openers)
     listed = await in_parts(owners, partial(standing, session, contract.OWN, contract.TABLES))
@@ -52,7 +52,7 @@ async def tables(session: Session, owner: bytes | None = None) -> list[Table]:
 
 
 async def table(session: Session, identifier: bytes) -> Table:
-    """One of them, also when it is over. Raises Refused `questions.unknown`, `questions.bad_questions`."""
+    """Return a table, even if it is closed. Raises `questions.unknown` or `questions.bad_questions`."""
     known = await session.state(contract.TABLES, identifier)
     if known is None:
         raise contract.UNKNOWN(f"table {identifier.hex()}")
@@ -61,7 +61,7 @@ async def table(session: Session, identifier: bytes) -> Table:
 
 
 async def inquiries(session: Session) -> list[tuple[bytes, Inquiry]]:
-    """What the session's institution asked, and what it was asked, in the order of their ends."""
+    """Return the inquiries that the session's institution sent or received, ordered by end time."""
     own = await standing(session, contract.OWN, contract.TABLES)
     keys = [session.identity, *(one.id for one in own)]
     found = await in_parts(keys, partial(standing, session, contract.LISTED, contract.INQUIRIES))
@@ -70,7 +70,7 @@ async def inquiries(session: Session) -> list[tuple[bytes, Inquiry]]:
 
 
 async def inquiry(session: Session, identifier: bytes) -> Asked:
-    """One of them, also after its end. Raises Refused `questions.unknown`."""
+    """Return an inquiry and its results, even if it has ended. Raises `questions.unknown` if it does not exist."""
     known = await session.state(contract.INQUIRIES, identifier)
     if known is None:
         raise contract.UNKNOWN(f"inquiry {identifier.hex()}")
@@ -93,7 +93,7 @@ async def inquiry(session: Session, identifier: bytes) -> Asked:
 
 
 async def read_questions(session: Session, known: Inquiry, asked: Sequence[Table]) -> list[Design]:
-    """What each table is asked, in its own columns."""
+    """Return the inquiry's questions for each table, interpreted with that table's columns."""
     if known.way == contract.EXACT:
         return [one.design for one in asked]
     _, content = await documents.fetch(session.rpc, known.document)

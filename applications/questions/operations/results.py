@@ -1,8 +1,7 @@
-"""What institutions answer, as it stands on the ledger, and what their answers say together.
+"""Encode the answers that institutions put on the ledger, and combine them into results.
 
-An answer has the counts of all cells in order, and for each question the sum where it asks for a mean. What is withheld
-is null, with its reason beside. Of answers with noise the *margin* is told: nineteen of twenty times the true number is
-no further away.
+An answer has the counts of all cells in order and a sum for each mean. A withheld value is null and has a reason.
+Noisy results include the *margin* of a 95% confidence interval.
 """
 
 from __future__ import annotations
@@ -24,20 +23,20 @@ OTHER_REASON: Final = "withheld"
 
 
 class Content(msgspec.Struct, frozen=True):
-    """What an institution opens. `why` has for each reason the places of the counts that are withheld for it."""
+    """An institution's revealed answer. `why` maps each reason to the indexes of the counts withheld for it."""
 
     counts: list[int | None]
     sums: list[int | None]
     why: dict[str, list[int]] = {}
 
     def reason(self, place: int) -> str:
-        """Why a count is withheld."""
+        """Return the reason why a count is withheld."""
         return next((why for why, places in self.why.items() if place in places), OTHER_REASON)
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What the institution of one table said: nothing where it did not, or something that is no answer."""
+    """One table's contribution to an inquiry. `content` is None if its answer is missing or invalid."""
 
     table: bytes
     owner: bytes
@@ -47,7 +46,7 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """One count of all institutions together. `of` so many it is, and `withheld` has the reasons of the others."""
+    """One count summed over `of` institutions. `withheld` lists the reasons why others did not contribute."""
 
     label: str
     count: int
@@ -58,7 +57,7 @@ class Bar:
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """What a question was answered. `mean` is None where nobody was counted, or it asks for none."""
+    """The combined result of one question. `mean` is None if it is not a mean or no patient was counted."""
 
     label: str
     bars: tuple[Bar, ...]
@@ -67,7 +66,7 @@ class Told:
 
 
 def written(counted: Counted) -> bytes:
-    """An answer as it goes to the ledger. Raises Refused `questions.singles_out` where it has no room there."""
+    """Encode an answer for the ledger. Raises `questions.singles_out` if it is too large."""
     why: dict[str, list[int]] = {}
     for place, cell in enumerate(counted.cells):
         if cell.count is None:
@@ -75,13 +74,13 @@ def written(counted: Counted) -> bytes:
     content = msgspec.json.encode(Content([one.count for one in counted.cells], list(counted.sums), why))
     if len(content) > CONTENT_BYTES_MAX:
         raise SINGLES_OUT(
-            f"{sum(map(len, why.values()))} counts would have to be withheld: ask for less at once"
+            f"{sum(map(len, why.values()))} counts would have to be withheld: ask fewer questions"
         )
     return content
 
 
 def read(content: bytes, design: Design) -> Content | None:
-    """What an institution opened may be anything: None where it does not answer these questions."""
+    """Decode an untrusted revealed answer, or return None if it does not match the questions."""
     try:
         found = msgspec.json.decode(content, type=Content)
     except msgspec.DecodeError:
@@ -91,10 +90,10 @@ def read(content: bytes, design: Design) -> Content | None:
 
 
 def together(parts: Sequence[Part], cost: int) -> list[Told]:
-    """What all say, question by question. `cost` is what each spent on noise, 0 where answers are exact."""
+    """Combine the institutions' answers for each question. `cost` is each table's privacy cost, or 0 if exact."""
     if not parts:
         return []
-    # Counts are added up place by place, so those of a table with other bars are left out.
+    # Counts are summed by position, so a table with different cells is excluded.
     counted = groups(parts[0].design)
     heard = [(one, one.content) for one in parts if one.content is not None and groups(one.design) == counted]
     design, found, place = parts[0].design, [], 0
@@ -104,7 +103,7 @@ def together(parts: Sequence[Part], cost: int) -> list[Told]:
         for at, cell in enumerate(question.cells, place):
             counts = [count for _, said in heard if (count := said.counts[at]) is not None]
             withheld = tuple(said.reason(at) for _, said in heard if said.counts[at] is None)
-            # Noise is whole, so a margin of 4.9 would be one of 4.
+            # The noise is an integer, so round the margin: 4.9 would otherwise act as 4.
             margin = max(1, round(SURE * spread.count * len(counts) ** 0.5)) if cost and counts else 0
             bars.append(Bar(label(design, cell), sum(counts), margin, len(counts), withheld))
         mean, margin = _mean(question, number, place, [(one, said, cost) for one, said in heard])
@@ -114,20 +113,20 @@ def together(parts: Sequence[Part], cost: int) -> list[Told]:
 
 
 def describe(design: Design, question: Question) -> str:
-    """A question in words."""
+    """Describe a question in words."""
     what = {"count": "how many", "mean": "mean", "histogram": "how many, by"}[question.verb]
     of = "" if question.column is None else f" {design.columns[question.column].name}"
     group = label(design, question.where)
     return f"{what}{of}{f': {group}' if question.where else ''}"
 
 
-# --- inside -----------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _mean(
     question: Question, number: int, place: int, heard: Sequence[tuple[Part, Content, int]]
 ) -> tuple[float | None, float]:
-    """Of all persons together. Each institution sums up from the middle of its own range."""
+    """Return the overall mean and its margin. Each institution's sum is centred on the middle of its own range."""
     if question.verb != "mean" or question.column is None:
         return None, 0.0
     persons, total, noises = 0, 0.0, list[tuple[float, float, float]]()
@@ -144,23 +143,23 @@ def _mean(
     if persons <= 0:
         return None, 0.0
     mean = total / persons
-    # The noise of a count moves the mean too: the more, the further that is from the middle.
+    # Noise in a count also moves the mean, in proportion to the mean's distance from the centre.
     noise = hypot(*(hypot(of_sum, of_count * (mean - centre)) for of_sum, of_count, centre in noises))
     return mean, SURE * noise / persons
 
 
 def groups(design: Design) -> list[set[str]]:
-    """Who is in each cell, whatever the order of the table's columns."""
+    """Return each cell's conditions in a form that does not depend on column order."""
     return [{_condition(design, one) for one in cell} for cell in design.cells]
 
 
 def labels(design: Design) -> list[str]:
-    """Who is in each cell, in words and in order."""
+    """Describe each cell in words, in order."""
     return [label(design, cell) for cell in design.cells]
 
 
 def label(design: Design, group: Group) -> str:
-    """Who is in a group, in words."""
+    """Describe a group's conditions in words."""
     return ", ".join(_condition(design, one) for one in group) or "everybody"
 
 

@@ -160,7 +160,7 @@ async def test_an_extract_keeps_its_promise_until_somebody_withdraws(tmp_path: P
         with pytest.raises(Refused, match="2 could be promised, or 3 persons used") as refused:
             await client.extract(north, promised, there.rows(north))
         assert refused.value.code == "questions.not_anonymous"
-        with pytest.raises(Refused, match="promises nothing"):
+        with pytest.raises(Refused, match="no anonymity requirement"):
             await client.extract(north, design.design_of(FREE), there.rows(north))
 
 

@@ -1,4 +1,4 @@
-"""`consilium register`: what was said of a trial, when, and what changed. Whoever looks needs no wallet."""
+"""The `consilium register` commands for the trial registry. Reading needs no wallet."""
 
 from __future__ import annotations
 
@@ -39,15 +39,17 @@ from consilium.ledger.api import verify_receipt
 
 app = group()
 
-TrialArgument = Annotated[str, argument("TRIAL", "Its number at a registry, or the first digits of its id.")]
-VersionArgument = Annotated[int, argument("VERSION", "As `show` numbers them.", min=1)]
+TrialArgument = Annotated[
+    str, argument("TRIAL", "The trial's registry number, or the first digits of its id.")
+]
+VersionArgument = Annotated[int, argument("VERSION", "A version number, as listed by `show`.", min=1)]
 FileArgument = Annotated[Path, argument("FILE", "The file.")]
-PaperOption = Annotated[Paper, option("--as", "What the file is.")]
+PaperOption = Annotated[Paper, option("--as", "The type of document.")]
 CodeOption = Annotated[
     bytes | None,
     option(
         "--code CODE",
-        "What its owner gave you with the file.",
+        "The verification code that the trial's owner gave you with the file.",
         parser=digits(commitments.CODE_BYTES, "a code"),
     ),
 ]
@@ -57,7 +59,7 @@ def _files(paths: list[Path]) -> list[bytes]:
     return [read_given(one, readers.FILE_BYTES_MAX) for one in paths]
 
 
-# --- whoever looks ----------------------------------------------------------------------------------------------------
+# --- readers ----------------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -69,8 +71,11 @@ def _files(paths: list[Path]) -> list[bytes]:
 )
 @unsigned
 async def show(session: Session, trial: TrialArgument) -> Answer:
-    """Show a trial: what it says now, who approved what, and the facts: registered before or after the start, and
-    whether the primary outcome changed. Where words fit several, they are listed."""
+    """Show a trial's current registration, its approvals and its history.
+
+    The output says whether it was registered before it started and whether its primary outcome changed. If several
+    trials match, they are listed.
+    """
     found = await parsers.trials(session.rpc, trial)
     return output.shown(found) if len(found) == 1 or number_of(trial) else output.listed(found)
 
@@ -88,12 +93,12 @@ async def find(
         list[str] | None,
         argument(
             "[WORD...]",
-            "Words of its title, illness, treatment or sponsor; or its number.",
+            "Words from its title, condition, intervention or sponsor, or its number.",
             show_default="all trials",
         ),
     ] = None,
 ) -> Answer:
-    """Find trials. Each of the words must stand in what the trial says now."""
+    """Find trials whose current registration contains all the given words."""
     return output.listed(await client.find(session.rpc, " ".join(text or ())))
 
 
@@ -109,13 +114,16 @@ async def compare(
     session: Session,
     trial: TrialArgument,
     first: Annotated[
-        int | None, option("--from VERSION", "Compare this.", min=1, show_default="each with the one before")
+        int | None,
+        option(
+            "--from VERSION", "The earlier version.", min=1, show_default="each version with its predecessor"
+        ),
     ] = None,
     last: Annotated[
-        int | None, option("--to VERSION", "With this one.", min=1, show_default="the current one")
+        int | None, option("--to VERSION", "The later version.", min=1, show_default="the current one")
     ] = None,
 ) -> Answer:
-    """Show what changed from version to version, with the old text and the new."""
+    """Show the changes between versions, with the old and new text."""
     known = await parsers.trial(session.rpc, trial)
     return output.compared(known, parsers.steps(known, first, last))
 
@@ -131,7 +139,7 @@ async def compare(
 async def check(
     session: Session, file: FileArgument, trial: TrialArgument, code: CodeOption = None
 ) -> Answer:
-    """Find out whether a file is what its owner published or committed to, and when. Status 1: it is not."""
+    """Check whether, and when, a file was published or committed to for a trial. Exits with 1 if it was not."""
     content = read_given(file, readers.FILE_BYTES_MAX)
     known = await parsers.trial(session.rpc, trial)
     found = [known.said(number) for number in commitments.versions_of(known, content, code)]
@@ -140,11 +148,13 @@ async def check(
         "versions": [{"version": one.number, "said_ms": one.version.said_ms} for one in found],
     }
     if not found:
-        hint = "" if code else " If it is not open yet, its owner has a code for it (`--code`)."
-        return Answer(
-            value, f"{file} is no version of this trial, to the last byte.{hint}", ExitStatus.REFUSED
+        hint = (
+            "" if code else " If it is not published yet, ask its owner for the verification code (`--code`)."
         )
-    told = [f"version {one.number}, which stood on {when(one.version.said_ms)}" for one in found]
+        return Answer(
+            value, f"{file} does not exactly match any version of this trial.{hint}", ExitStatus.REFUSED
+        )
+    told = [f"version {one.number}, recorded on {when(one.version.said_ms)}" for one in found]
     return Answer(value, f"{file} is {'; and '.join(told)}.")
 
 
@@ -172,8 +182,10 @@ async def export(
         int | None, option("--version", "Which version.", min=1, show_default="the current registration")
     ] = None,
 ) -> Answer:
-    """Write a version into a file, to read it or for other programs: a registration, or a protocol that was published.
-    `tables` are two files, named after yours."""
+    """Export a version of a registration, or a published protocol, to a file.
+
+    The `tables` format writes two files whose names start with yours.
+    """
     known = await parsers.trial(session.rpc, trial)
     said = known.said(version or (known.facts.current if known.facts else 1))
     if form == "ctgov":
@@ -181,7 +193,7 @@ async def export(
     elif said.registration is not None:
         files = readers.written([said.registration], form)
     else:
-        raise contract.UNKNOWN(f"version {said.number} is no registration that can be read")
+        raise contract.UNKNOWN(f"version {said.number} is not a readable registration")
     paths = [out if len(files) == 1 else free_path(f"{out}{ending}") for ending in files]
     for path, raw in zip(paths, files.values(), strict=True):
         write_new(path, raw)
@@ -196,8 +208,10 @@ async def export(
 async def receipt(
     session: Session, trial: TrialArgument, version: VersionArgument, out: options.OutFile
 ) -> Answer:
-    """Get a proof of what was said when, with the file's SHA-256. Anybody checks it offline: `consilium receipt
-    verify`."""
+    """Write a proof of when a version was recorded, including the file's SHA-256.
+
+    Anyone can check it offline with `consilium receipt verify`.
+    """
     known = await parsers.trial(session.rpc, trial)
     said = known.said(version).version
     key = contract.VERSIONS.key(known.id, contract.place_of(version))
@@ -206,11 +220,11 @@ async def receipt(
     write_new(out, raw)
     file = "" if said.file is None else said.file.hex()
     value = {"file": str(out), "trial": known.id.hex(), "version": version, "sha256": file or None}
-    told = f", of a file with the SHA-256 {file}" if file else ", which is not open yet"
-    return Answer(value, f"{out} proves version {version}, said {when(said.said_ms)}{told}")
+    told = f", of a file with the SHA-256 {file}" if file else ", which is not published yet"
+    return Answer(value, f"{out} proves version {version}, recorded {when(said.said_ms)}{told}")
 
 
-# --- who owns a trial -------------------------------------------------------------------------------------------------
+# --- trial owners -----------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -224,29 +238,37 @@ async def receipt(
 @reported
 def draft(
     out: options.OutFile,
-    source: Annotated[Path | None, option("--from FILE", "Take what is not said here from this one.")] = None,
-    title: Annotated[str | None, option("--title", "What the trial is called.")] = None,
-    sponsor: Annotated[str | None, option("--sponsor", "The institution that answers for it.")] = None,
+    source: Annotated[
+        Path | None, option("--from FILE", "Copy all other fields from this registration.")
+    ] = None,
+    title: Annotated[str | None, option("--title", "The trial's title.")] = None,
+    sponsor: Annotated[
+        str | None, option("--sponsor", "The institution that is responsible for the trial.")
+    ] = None,
     outcome: Annotated[
         list[str] | None,
-        option("--outcome WHAT;WHEN", "A primary outcome: what is measured, and when. Once for each."),
+        option("--outcome WHAT;WHEN", "A primary outcome measure and its time frame. Repeatable."),
     ] = None,
     secondary: Annotated[list[str] | None, option("--secondary WHAT;WHEN", "A secondary outcome.")] = None,
     status: Annotated[
         str | None,
         option(
-            "--status", "How it stands, such as: recruiting, completed.", show_default="not yet recruiting"
+            "--status",
+            "The recruitment status, such as recruiting or completed.",
+            show_default="not yet recruiting",
         ),
     ] = None,
-    start: Annotated[str | None, option("--start DAY", "When it begins: 2027-03-08, or 2027-03.")] = None,
-    completion: Annotated[
-        str | None, option("--completion DAY", "When the primary outcome is measured in everybody.")
+    start: Annotated[str | None, option("--start DAY", "The start date: 2027-03-08, or 2027-03.")] = None,
+    completion: Annotated[str | None, option("--completion DAY", "The primary completion date.")] = None,
+    people: Annotated[int | None, option("--people", "The planned number of participants.", min=0)] = None,
+    condition: Annotated[
+        list[str] | None, option("--condition", "A condition that the trial studies.")
     ] = None,
-    people: Annotated[int | None, option("--people", "How many take part.", min=0)] = None,
-    condition: Annotated[list[str] | None, option("--condition", "An illness that it is about.")] = None,
-    number: Annotated[str | None, option("--number", "Its number at the sponsor or a registry.")] = None,
+    number: Annotated[
+        str | None, option("--number", "The sponsor's or a registry's number for the trial.")
+    ] = None,
 ) -> Answer:
-    """Write a registration into a file, from a few answers or another file. Look at it: what is entered stays."""
+    """Draft a registration file from options or another file. Review it, because entries are permanent."""
     base = readers.read([read_given(source, readers.FILE_BYTES_MAX)])[0] if source else None
     today = dates.day_of(wall_ms())
     answers = {
@@ -264,7 +286,7 @@ def draft(
     made = parsers.draft(base, answers, today)
     registration.require_complete(made)
     write_new(out, registration.written(made))
-    return Answer({"file": str(out)}, f"{out}: look at it, then `consilium register enter {out}`")
+    return Answer({"file": str(out)}, f"{out}: review it, then run `consilium register enter {out}`")
 
 
 @app.command(
@@ -285,8 +307,10 @@ async def enter(
         ),
     ],
 ) -> Answer:
-    """Enter trials, as the institution that answers for them. What changed since becomes a new version. It is published
-    for good: nobody withdraws it."""
+    """Register trials as the responsible institution. Changes to a registered trial become a new version.
+
+    Publication is permanent and cannot be withdrawn.
+    """
     found = readers.read(_files(files))
     return output.taken(list(zip(found, await client.enter(session, found), strict=True)))
 
@@ -322,12 +346,12 @@ async def commit(
     file: FileArgument,
     paper: PaperOption = "protocol",
     trial: Annotated[
-        str | None, option("--trial TRIAL", "Of which trial it is a version.", show_default="a new one")
+        str | None, option("--trial TRIAL", "The trial to add the version to.", show_default="a new one")
     ] = None,
 ) -> Answer:
-    """Commit to a file without showing it: later you prove that it stood today. Keep it to the last byte.
+    """Commit to a file without publishing it, so that you can later prove it existed today.
 
-    The code that is shown is for whom you give the file, such as the ethics committee.
+    Keep the file unchanged. Give the printed code, with the file, to reviewers such as the ethics committee.
     """
     content = _to_open_later(file, paper)
     known = None if trial is None else await parsers.trial(session.rpc, trial, session.identity)
@@ -353,18 +377,18 @@ async def commit(
 async def open_(
     session: Session, trial: TrialArgument, file: FileArgument, code: CodeOption = None
 ) -> Answer:
-    """Publish a file that was committed to: everybody reads it, and sees since when it stood."""
+    """Publish a file that you committed to earlier. Readers see the date of the commitment."""
     content, media_type = parsers.paper(file)
     known = await parsers.trial(session.rpc, trial, session.identity)
     own = code or commitments.code_of(session.wallet, known.id, content)
     numbers = commitments.versions_of(known, content, own)
     if not numbers:
-        raise contract.OTHER_FILE(f"{file} is no version of {known.id.hex()}")
+        raise contract.OTHER_FILE(f"{file} is not a version of {known.id.hex()}")
     done = await client.open(session, known.id, numbers[0], content, media_type, own)
     since = when(known.said(numbers[0]).version.said_ms)
     return Answer(
         {"trial": known.id.hex(), "version": numbers[0], **committed(done)},
-        f"{file}: everybody reads version {numbers[0]}, and that it stood on {since}",
+        f"{file}: version {numbers[0]} is now public, with its commitment of {since}",
     )
 
 
@@ -385,14 +409,19 @@ async def approve(
     version: VersionArgument,
     from_day: Annotated[
         datetime | None,
-        option("--from DAY", "From when the approval holds.", formats=["%Y-%m-%d"], show_default="today"),
+        option(
+            "--from DAY",
+            "The date from which the approval is valid.",
+            formats=["%Y-%m-%d"],
+            show_default="today",
+        ),
     ] = None,
     file: Annotated[
-        Path | None, option("--file FILE", "What you read, where the version is not open yet.")
+        Path | None, option("--file FILE", "The file that you reviewed, if the version is not published yet.")
     ] = None,
     code: CodeOption = None,
 ) -> Answer:
-    """Say that this institution, an ethics committee, approved a version of a trial. Everybody sees it."""
+    """Publicly record that this institution, as an ethics committee, approved a version of a trial."""
     known = await parsers.trial(session.rpc, trial)
     said = known.said(version)
     if file is not None:
@@ -410,11 +439,11 @@ async def approve(
 @app.command("revoke", epilog=example("consilium register revoke NCT04523987 1 --node demo/node-1"))
 @signed(by=institution)
 async def revoke(session: Session, trial: TrialArgument, version: VersionArgument) -> Answer:
-    """Take an approval of this institution back, from now on. That it was there stays to be seen."""
+    """Revoke this institution's approval from now on. The history still shows it."""
     known = await parsers.trial(session.rpc, trial)
     done = await client.revoke(session, known.id, version)
     value = {"trial": known.id.hex(), "version": version, **committed(done)}
-    return Answer(value, f"version {version} of {_named(known)}: this institution approves it no more")
+    return Answer(value, f"version {version} of {_named(known)}: this institution's approval is revoked")
 
 
 def _named(known: Known) -> str:
@@ -422,8 +451,11 @@ def _named(known: Known) -> str:
 
 
 def _to_open_later(file: Path, paper: Paper) -> bytes:
-    """A file as it will be published. A registration has the register's own form, which `draft` writes. Raises Refused
-    `register.not_in_form`."""
+    """Read a file exactly as it will later be published.
+
+    Raises:
+        Refused: `register.not_in_form` if a registration is not in the canonical form that `draft` writes.
+    """
     content, _ = parsers.paper(file)
     if paper == "registration" and registration.written(readers.read([content])[0]) != content:
         raise NOT_IN_FORM(str(file))

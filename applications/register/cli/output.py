@@ -1,4 +1,4 @@
-"""What commands of the register say, to people and to programs: facts in sentences, and none that judges."""
+"""Text and JSON output of the `consilium register` commands. It states facts and makes no judgements."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ PAPERS: Final = {
     "protocol": "protocol",
     "registration": "registration",
 }
-"""What people call the papers of a trial."""
+"""The display name of each document type."""
 TITLE_CHARS: Final = 60
 OUTCOMES_SHOWN: Final = 6
 DAY_CHARS: Final = len("2026-03-02")
 
 
 def line(text: str, chars_max: int | None = None) -> str:
-    """Somebody's text in one line, without what changes how a terminal shows it."""
+    """Flatten untrusted text to one line without terminal control characters, and optionally truncate it."""
     bare = one_line(text)
     return bare if chars_max is None or len(bare) <= chars_max else f"{bare[: chars_max - 1]}…"
 
@@ -37,11 +37,11 @@ def line(text: str, chars_max: int | None = None) -> str:
 
 
 def beside(timing: Timing, current: Registration) -> str:
-    """The rest of a sentence about a day: where it lies beside the start."""
+    """Return the end of a sentence that relates a date to the trial's start."""
     start = current.status.start_date_struct.date
     match timing.verdict:
         case "nobody enrolled":
-            return ". Nobody ever took part, so nothing was late."
+            return ". No participant was ever enrolled, so it was not late."
         case "before" | "after" if timing.days:
             at_least = "" if len(start) == len(timing.day) else "at least "
             count = "one day" if abs(timing.days) == 1 else f"{abs(timing.days)} days"
@@ -49,18 +49,18 @@ def beside(timing: Timing, current: Registration) -> str:
         case "before":
             return f", on the day of the start ({start})."
     if not start:
-        why = "no start is named"
+        why = "no start date is given"
     else:
-        why = f"only {start} is named" if len(start) < DAY_CHARS else f"{start} was only expected"
-    return f". Whether that was before the start, nobody can tell: {why}."
+        why = f"only {start} is given" if len(start) < DAY_CHARS else f"{start} was only an estimate"
+    return f". It is not known whether that was before the start: {why}."
 
 
 def outcome(change: OutcomeChange, said: date) -> str:
-    """That primary outcomes changed, when, and both texts; and on which day this was said here, if on another."""
+    """Describe a change of primary outcome, with both texts and, if it differs, the date of entry on the ledger."""
     on = (
         change.day
         if change.day == str(said)
-        else f"{change.day} by its registry's word, and said here on {said}"
+        else f"{change.day} according to its registry, and was recorded here on {said}"
     )
     lines = [f"Version {change.version} changed the primary outcome {_in(change.phase)}, on {on}:"]
     was, now = ("was", "now") if change.was and change.now else ("removed", "added")
@@ -71,22 +71,22 @@ def outcome(change: OutcomeChange, said: date) -> str:
 
 def _in(phase: str) -> str:
     return {
-        "cannot tell": "at a time that it does not tell",
-        "nobody enrolled": "though nobody took part",
+        "cannot tell": "at an unknown stage of the trial",
+        "nobody enrolled": "though no participant was enrolled",
     }.get(phase, phase)
 
 
 def sentences(known: Known, found: Facts) -> Iterator[str]:
-    """All facts about a trial."""
+    """Yield a sentence for each fact about a trial's timing and changes."""
     current = known.said(found.current).registration
-    if current is None:  # `current` names one that can be read
+    if current is None:  # `current` always refers to a readable registration
         return
     if current.is_on_record and current.status.study_first_submit_date:
         yield f"It was registered on {found.registered.day}{beside(found.registered, current)}"
     first = min(one.said_ms for one in known.heard)
     older = any(one.day.last < dates.day_of(first) for one in known.heard)
-    yield f"It stands on this ledger since {when(first)}{beside(found.entered, current)}" + (
-        " What it said before that is its registry's word." if older else ""
+    yield f"It has been on this ledger since {when(first)}{beside(found.entered, current)}" + (
+        " Earlier dates are as reported by its registry." if older else ""
     )
     for change in found.outcome_changes:
         yield outcome(change, dates.day_of(known.said(change.version).version.said_ms))
@@ -98,11 +98,11 @@ def sentences(known: Known, found: Facts) -> Iterator[str]:
         if one.version.commitment is not None:
             day = dates.day_of(one.version.said_ms)
             stood = beside(facts.timing(current, dates.Span(day, day)), current)
-            yield f"The {PAPERS[one.version.paper]} of version {one.number} stood on {day}{stood}"
+            yield f"The {PAPERS[one.version.paper]} of version {one.number} was committed on {day}{stood}"
 
 
 def version(said: Said) -> str:
-    """What a version is, when it was said, and below that who approved it."""
+    """Describe a version: its type, when it was recorded and who approved it."""
     about = said.version
     of = ""
     if (
@@ -113,11 +113,12 @@ def version(said: Said) -> str:
         of = f" of {facts.written(said.registration.day)}"
     state = ""
     if about.commitment is not None:
-        state = ", not open yet" if about.opened_ms is None else f", open since {when(about.opened_ms)}"
+        state = ", not published yet" if about.opened_ms is None else f", published {when(about.opened_ms)}"
     if about.document is not None and said.document is None:
         state += ", withdrawn since"
     return (
-        f"{said.number}. {PAPERS[about.paper]}{of}, said {when(about.said_ms)}{state}\n   {_approved(said)}"
+        f"{said.number}. {PAPERS[about.paper]}{of}, recorded {when(about.said_ms)}{state}\n   "
+        f"{_approved(said)}"
     )
 
 
@@ -125,18 +126,18 @@ def _approved(said: Said) -> str:
     told = [f"{one.committee.hex()} from {_day(one.from_day)}" for one in said.standing]
     taken_back = [one.committee.hex() for one in said.approvals if one.revoked_ms is not None]
     words = f"approved by {', '.join(told)}" if told else "no approval"
-    return words + (f"; {', '.join(taken_back)} took one back" if taken_back else "")
+    return words + (f"; {', '.join(taken_back)} revoked an approval" if taken_back else "")
 
 
 def _day(number: int) -> date:
     return dates.EPOCH + timedelta(days=min(number, 2_000_000))
 
 
-# --- answers ----------------------------------------------------------------------------------------------------------
+# --- command results --------------------------------------------------------------------------------------------------
 
 
 def value_of(known: Known) -> dict[str, Any]:
-    """A trial for programs."""
+    """Return a trial as a JSON object."""
     found = known.facts
     return {
         "trial": known.id.hex(),
@@ -158,14 +159,14 @@ def value_of(known: Known) -> dict[str, Any]:
 
 
 def shown(found: Sequence[Known]) -> Answer:
-    """Trials with all that is known of them, beside each other where institutions have the same one."""
+    """Format the full details of each trial. Several institutions may have registered the same one."""
     return Answer([value_of(one) for one in found], "\n\n".join(map(_sheet, found)))
 
 
 def _sheet(known: Known) -> str:
     current = known.current
     if current is None:
-        lines = ["A trial of which nobody can read anything yet"]
+        lines = ["A trial with no published registration yet"]
     else:
         status = STATUSES.get(current.status.overall_status, "no status")
         sponsor = current.protocol_section.sponsor_collaborators_module.lead_sponsor.name
@@ -192,17 +193,17 @@ def _sheet(known: Known) -> str:
 def _people(current: Registration) -> str:
     count = current.target
     if count is None:
-        return "nobody says how many take part"
+        return "enrolment not stated"
     is_known = current.protocol_section.design_module.enrollment_info.type == "ACTUAL"
     return f"{count} people" if is_known else f"{count} people planned"
 
 
 def listed(found: Sequence[Known]) -> Answer:
-    """Trials that were found, a line each."""
+    """Format search results with one row per trial."""
     rows = [
         (
             (one.trial.numbers or [one.id.hex()])[0],
-            line(one.current.title, TITLE_CHARS) if one.current else "not open yet",
+            line(one.current.title, TITLE_CHARS) if one.current else "not published yet",
             _verdict(one.facts),
             len(one.facts.outcome_changes) if one.facts else "",
             one.trial.owner.hex(),
@@ -212,7 +213,7 @@ def listed(found: Sequence[Known]) -> Answer:
     columns = ("trial", "title", "registered", "changed outcomes", "entered by")
     value = [value_of(one) for one in found]
     if not found:
-        return Answer(value, "Nothing fits. `consilium register find` without words lists all trials.")
+        return Answer(value, "No trial matches. `consilium register find` without words lists all trials.")
     return Answer(value, table("1 trial" if len(found) == 1 else f"{len(found)} trials", columns, rows))
 
 
@@ -224,7 +225,7 @@ def _verdict(found: Facts | None) -> str:
 
 
 def compared(known: Known, steps: Sequence[Step]) -> Answer:
-    """What changed from version to version, with the old and the new."""
+    """Format the changes between versions, with the old and new values."""
     rows: list[tuple[object, ...]] = []
     for step in steps:
         place = f"{step.version} ({step.day})"
@@ -233,24 +234,24 @@ def compared(known: Known, steps: Sequence[Step]) -> Answer:
                 rows.append((place, one.what, _value(one, one.was), _value(one, one.now)))
             if len(one.gone) == len(one.come) == 1:
                 rows.append((place, one.what, line(one.gone[0]), line(one.come[0])))
-            else:  # which became which, nobody says
+            else:  # the removed and added items cannot be paired
                 rows += [(place, one.what, line(text), "") for text in one.gone]
                 rows += [(place, one.what, "", line(text)) for text in one.come]
         rows += [(place, part, "", "changed too") for part in step.also]
     value = {"trial": known.id.hex(), "steps": msgspec.to_builtins(steps)}
     if not rows:
-        return Answer(value, "These versions say the same.")
+        return Answer(value, "These versions do not differ.")
     return Answer(value, table("What changed", ("version", "what", "was", "became"), rows))
 
 
 def _value(change: Change, value: str | int | None) -> str:
     if value is None:
-        return "not said"
+        return "not stated"
     return STATUSES.get(str(value), str(value)) if change.what == "status" else str(value)
 
 
 def taken(found: Sequence[tuple[Registration, Taken]]) -> Answer:
-    """What became of each registration that was handed in. The status is 1 where one was refused."""
+    """Format the result for each submitted registration. The exit status is 1 if any was rejected."""
     value, rows = [], []
     for registration, one in found:
         name = (registration.numbers or [line(registration.title, TITLE_CHARS)])[0]
@@ -280,6 +281,6 @@ def taken(found: Sequence[tuple[Registration, Taken]]) -> Answer:
         return Answer(value, f"{name}: {told} of trial {trial}")
     return Answer(
         value,
-        table(f"{len(rows)} registrations", ("registration", "what became of it", "trial"), rows),
+        table(f"{len(rows)} registrations", ("registration", "result", "trial"), rows),
         status,
     )

@@ -1,4 +1,4 @@
-"""What people type: which trial they mean, which file, and a registration from a few answers."""
+"""Parse the arguments of the `consilium register` commands: trials, files and draft registrations."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ MEDIA_TYPES: Final[dict[str, MediaType]] = {
     ".pdf": "application/pdf",
     ".txt": "text/plain",
 }
-"""By the ending of a file's name."""
+"""The media type for each file extension."""
 STATUS: Final = "statusModule"
 
 
 async def trials(source: Source, text: str) -> list[Known]:
-    """All that a number, the first digits of an id, or words mean. Raises Refused `register.unknown`."""
+    """Return the trials that match a number, an id prefix or words. Raises `register.unknown` if there are none."""
     found = await find(source, text)
     if not found:
         raise contract.UNKNOWN(repr(text[:100]))
@@ -39,10 +39,13 @@ async def trials(source: Source, text: str) -> list[Known]:
 
 
 async def trial(source: Source, text: str, owner: bytes | None = None) -> Known:
-    """The one trial that is meant: of several, that of `owner`, if it has one; and of one institution's, the one that
-    goes by the number. Which institution is meant, nobody guesses: each enters what it likes under a number.
+    """Return the single trial that the text refers to.
 
-    Raises Refused `register.unknown`, `cli.ambiguous`.
+    Among several matches, prefer those of `owner`. Among one institution's, prefer the trial whose first number
+    matches. Never choose between other institutions, because any of them can register under any number.
+
+    Raises:
+        Refused: `register.unknown` or `cli.ambiguous`.
     """
     found = await trials(source, text)
     found = [one for one in found if one.trial.owner == owner] or found
@@ -50,21 +53,24 @@ async def trial(source: Source, text: str, owner: bytes | None = None) -> Known:
         found = [one for one in found if one.trial.numbers[:1] == [number_of(text)]] or found
     if len(found) > 1:
         named = ", ".join(one.id.hex() for one in found[:5])
-        raise Refused("cli.ambiguous", f"{text[:100]!r} fits {len(found)} trials: {named}")
+        raise Refused("cli.ambiguous", f"{text[:100]!r} matches {len(found)} trials: {named}")
     return found[0]
 
 
 def paper(path: Path) -> tuple[bytes, MediaType]:
-    """A file that is to be published or compared. Raises Refused `cli.bad_value`, `cli.unreadable`."""
+    """Read a document and determine its media type. Raises `cli.bad_value` or `cli.unreadable`."""
     media_type = MEDIA_TYPES.get(path.suffix.lower())
     if media_type is None:
-        raise Refused("cli.bad_value", f"{path}: its name ends in none of {', '.join(MEDIA_TYPES)}")
+        raise Refused("cli.bad_value", f"{path}: the file name must end in one of {', '.join(MEDIA_TYPES)}")
     return read_given(path, DOCUMENT_BYTES_MAX), media_type
 
 
 def draft(base: Registration | None, answers: Mapping[str, Any], today: date) -> Registration:
-    """A registration from a few answers, by the members' paths; what `base` says holds where there is none. It is of
-    today. Raises Refused `register.bad_member`."""
+    """Build a registration dated today from values keyed by field path, with defaults from `base`.
+
+    Raises:
+        Refused: `register.bad_member`.
+    """
     value: dict[str, Any] = msgspec.to_builtins(base or Registration())
     said = {path: answer for path, answer in answers.items() if answer not in (None, [], ())}
     if base is None:
@@ -79,13 +85,13 @@ def draft(base: Registration | None, answers: Mapping[str, Any], today: date) ->
 
 
 def outcomes(texts: Sequence[str]) -> list[dict[str, str]]:
-    """Outcomes as people type them: what is measured, and behind a semicolon when."""
+    """Parse outcomes of the form `measure; time frame`."""
     parts = [one.partition(";") for one in texts]
     return [{"measure": measure.strip(), "timeFrame": when.strip()} for measure, _, when in parts]
 
 
 def expected(text: str | None, today: date) -> dict[str, str] | None:
-    """A day or a month, which has been or is still expected."""
+    """Build a date structure for a day or month, marked as estimated unless it has passed."""
     if text is None:
         return None
     meant = dates.span(text)
@@ -94,15 +100,15 @@ def expected(text: str | None, today: date) -> dict[str, str] | None:
 
 
 def steps(known: Known, first: int | None, last: int | None) -> Sequence[Step]:
-    """What changed with each version; or from one to another. Raises Refused `register.unknown`."""
+    """Return the changes in each version, or between two given versions. Raises `register.unknown`."""
     found = known.facts
     if found is None:
-        raise contract.UNKNOWN("nobody can read a registration there")
+        raise contract.UNKNOWN("the trial has no readable registration")
     if first is None and last is None:
         return found.steps
     heard = {one.version: one for one in known.heard}
     before, after = first or known.heard[0].version, last or found.current
     missing = next((one for one in (before, after) if one not in heard), None)
     if missing is not None:
-        raise contract.UNKNOWN(f"version {missing} is no registration that can be read")
+        raise contract.UNKNOWN(f"version {missing} is not a readable registration")
     return [facts.step(heard[before], heard[after])]

@@ -1,8 +1,7 @@
-"""Registrations in the tables of AACT, which has all of ClinicalTrials.gov as a database: `studies` and
-`design_outcomes`, a line for each trial and for each outcome, with bars between the columns.
+"""Read and write the pipe-separated `studies` and `design_outcomes` tables of AACT, a ClinicalTrials.gov database.
 
-Columns are found by their names, in any order, and others are left alone. AACT fills up a month with a day, and keeps
-what was said beside it (`start_month_year`): that is what counts.
+Columns are matched by name in any order, and unknown ones are ignored. AACT pads a month to a full date, so the
+original value (such as `start_month_year`) takes precedence.
 
 Source: https://aact.ctti-clinicaltrials.org/schema.
 """
@@ -23,7 +22,7 @@ from consilium.formats import csv_reader, csv_writer
 ROWS_MAX: Final = 100_000
 STUDIES: Final = frozenset({"nct_id", "overall_status"})
 OUTCOMES: Final = frozenset({"nct_id", "outcome_type", "measure"})
-"""The columns by which a table is known."""
+"""The columns that identify each table."""
 
 STUDY_COLUMNS: Final = (
     *(
@@ -65,8 +64,7 @@ def rows_of(raw: bytes) -> list[Row] | None:
 
 
 def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
-    """The registrations in some tables, in the order of the studies. Raises Refused `register.bad_file`,
-    `register.bad_member`."""
+    """Return the registrations in the tables, in study order. Raises `register.bad_file` or `register.bad_member`."""
     studies: list[Row] = []
     outcomes: dict[str, dict[str, list[dict[str, str]]]] = defaultdict(lambda: defaultdict(list))
     for table in tables:
@@ -76,18 +74,18 @@ def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
         for row in table:
             kind = KINDS.get(row["outcome_type"].lower())
             if kind is None:
-                raise BAD_FILE(f"{row['nct_id']}: {row['outcome_type']!r} is none of {', '.join(KINDS)}")
+                raise BAD_FILE(f"{row['nct_id']}: {row['outcome_type']!r} is not one of {', '.join(KINDS)}")
             said = {"measure": row["measure"], "timeFrame": row.get("time_frame", "")}
             outcomes[row["nct_id"]][kind].append({**said, "description": row.get("description", "")})
     if not studies:
-        raise BAD_FILE("the table of studies is missing: name `studies` beside `design_outcomes`")
+        raise BAD_FILE("the table of studies is missing: pass `studies` together with `design_outcomes`")
     return [_registration(row, outcomes[row["nct_id"]]) for row in studies]
 
 
 def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:
     enrolled = row.get("enrollment", "")
     if enrolled and not enrolled.isdecimal():
-        raise BAD_FILE(f"{row['nct_id']}: enrollment {enrolled[:40]!r} is no number")
+        raise BAD_FILE(f"{row['nct_id']}: enrollment {enrolled[:40]!r} is not a number")
     phase = row.get("phase", "")
     value = {
         "protocolSection": {
@@ -133,7 +131,7 @@ def _dated(row: Row, name: str) -> dict[str, str]:
 
 
 def written(found: Sequence[Registration]) -> dict[str, bytes]:
-    """Both tables, by the names of their files."""
+    """Serialise registrations as both AACT tables, keyed by file name."""
     studies = [_study(one) for one in found]
     outcomes = [
         _outcome(one, kind, outcome)

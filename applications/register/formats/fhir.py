@@ -1,10 +1,9 @@
-"""Trials as FHIR has them: `ResearchStudy` of R4 and of R5, read as registrations.
+"""Read FHIR R4 and R5 `ResearchStudy` resources as registrations.
 
-R5 has outcomes by themselves. R4 has objectives, of which the primary one is the primary outcome. Neither has a place
-for the time of measuring: it stands behind the name, as the registry writes it, `Pain [Time Frame: 12 weeks]`. People
-are left out.
+R5 has outcome measures. R4 has objectives, and its primary objective is read as the primary outcome. Neither has a
+time frame field, so it follows the name, as in `Pain [Time Frame: 12 weeks]`. Personal details are omitted.
 
-Source: FHIR R4 and R5, researchstudy.html, and HL7's codes for the state of a study.
+Source: FHIR R4 and R5, researchstudy.html, and HL7's study status codes.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ STATES: Final = {
     "terminated": "TERMINATED",
     "withdrawn": "WITHDRAWN",
 }
-"""How a study stands, in HL7's codes and the registry's."""
+"""Maps HL7 study status codes to the registry's."""
 R5_ALONE: Final = frozenset(
     {
         "associatedParty",
@@ -52,9 +51,9 @@ R5_ALONE: Final = frozenset(
         "studyDesign",
     }
 )
-"""Members by which a study shows that it is of R5, where `status` is that of the resource."""
+"""The elements that identify an R5 study, whose `status` describes the resource and not the study."""
 WHOLE: Final = "overall-study"
-"""No state, but from when to when all of it lasts."""
+"""The progress status that gives the whole study's period instead of a state."""
 SPONSORS: Final = ("lead-sponsor", "sponsor")
 OUTCOMES: Final = {
     "primary": "primaryOutcomes",
@@ -77,16 +76,19 @@ _TIMED: Final = re.compile(r"(.*?)\s*\[\s*Time Frame:\s*(.*?)\s*\]\s*", re.DOTAL
 
 
 def read(raw: bytes) -> list[Registration]:
-    """The studies in a document: JSON or XML, one resource, a Bundle or a list. Raises Refused `register.bad_file`,
-    `register.bad_member`, `bundle.*`."""
+    """Read the studies in a JSON or XML document: one resource, a Bundle or a list.
+
+    Raises:
+        Refused: `register.bad_file`, `register.bad_member` or `bundle.*`.
+    """
     document = Document(raw, BAD_FILE)
-    # A site of a study may be a study by itself, which is a part of it.
+    # Skip contained studies, which describe the sites of their parent study.
     found = [one for one in document.require(KIND) if one.container is None]
     return [_Study(document, one).registration() for one in found]
 
 
 class _Study:
-    """One study, and what it refers to."""
+    """Converts one ResearchStudy and the resources that it refers to."""
 
     def __init__(self, document: Document, found: Found) -> None:
         self._document = document
@@ -121,7 +123,7 @@ class _Study:
         return registration.made({"protocolSection": value}, where)
 
     def _identification(self) -> dict[str, Any]:
-        """A number without a type or a system is the sponsor's own, as a rule."""
+        """Build the identification module. An identifier without a type or system is normally the sponsor's own."""
         listed = [
             (one["value"].text(), bool(one["type"] or one["system"])) for one in self._study["identifier"]
         ]
@@ -140,7 +142,7 @@ class _Study:
         }
 
     def _status(self) -> dict[str, Any]:
-        """How it stands, and when it began. R4 says the state itself; R5 has it among its progress."""
+        """Build the status module, from `status` in R4 or from `progressStatus` in R5."""
         study = self._study
         progress = {_code(one["state"]): one for one in study["progressStatus"]}
         whole = progress.pop(WHOLE, None)
@@ -150,7 +152,7 @@ class _Study:
         period = study["period"] if whole is None else whole["period"]
         is_actual = None if whole is None else whole["actual"].truth()
         kind = "" if is_actual is None else ACTUAL if is_actual else ESTIMATED
-        # One word is said of start and end: a study that has begun has a start.
+        # One `actual` flag covers both dates, so False says nothing about the start of a study that has begun.
         begun = kind if is_actual or state == "NOT_YET_RECRUITING" else ""
         return {
             "overallStatus": state,
@@ -161,7 +163,7 @@ class _Study:
         }
 
     def _sponsor(self) -> str:
-        """Who answers for it: R4 refers to an organization, R5 names all parties."""
+        """Return the sponsor's name, from an organisation reference in R4 or the associated parties in R5."""
         parties = {_code(one["role"]): one for one in self._study["associatedParty"]}
         for role in SPONSORS:
             if role in parties:
@@ -184,7 +186,7 @@ class _Study:
         return next((one for one in ("INTERVENTIONAL", "OBSERVATIONAL") if one in said), "")
 
     def _enrolled(self) -> dict[str, Any]:
-        """R5 has numbers; R4 refers to a group, which has one."""
+        """Return the enrolment, from the recruitment numbers in R5 or a referenced Group in R4."""
         recruitment = self._study["recruitment"]
         for name, kind in (("actualNumber", ACTUAL), ("targetNumber", ESTIMATED)):
             if recruitment[name]:
@@ -219,23 +221,23 @@ class _Study:
 
 
 def _text(member: Member) -> str:
-    """All of a text. Raises Refused `register.bad_member` where it is none."""
+    """Return a string element without truncating it. Raises `register.bad_member` if it is not a string."""
     if member.value is not None and not isinstance(member.value, str):
-        raise member.refuse("no text")
+        raise member.refuse("not a string")
     return (member.value or "").strip()
 
 
 def _said(concept: Member) -> str:
-    """What a CodeableConcept says: its text, else how its first code is called."""
+    """Return a CodeableConcept's text, or else its first display name or code."""
     coding = concept["coding"]
     return concept["text"].text() or coding["display"].text() or coding["code"].text()
 
 
 def _code(concept: Member) -> str:
-    """The code of a CodeableConcept, or its text in the form of one."""
+    """Return a CodeableConcept's code, or else its text in code form."""
     return concept["coding"]["code"].text() or concept["text"].text().casefold().replace(" ", "-")
 
 
 def _day(member: Member) -> str:
-    """A date, or the day of a time."""
+    """Return the date part of a date or date-time."""
     return _text(member).partition("T")[0]

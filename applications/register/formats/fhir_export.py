@@ -1,4 +1,4 @@
-"""A registration as `ResearchStudy` of FHIR, for systems that speak R4 or R5. `fhir.py` reads what this writes."""
+"""Export a registration as a FHIR R4 or R5 `ResearchStudy`, which `fhir.py` can read back."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ Json = dict[str, Any]
 
 
 def written(found: Registration, version: Version) -> bytes:
-    """As JSON. R4 has no place for a status that nobody knows, and says so."""
+    """Serialise a registration as FHIR JSON. In R4, an unknown status becomes a data-absent-reason extension."""
     own = _r4(found) if version == "R4" else _r5(found)
     study = lean({"resourceType": KIND, **_in_both(found), **own})
     return msgspec.json.format(msgspec.json.encode(study), indent=1) + b"\n"
@@ -141,7 +141,7 @@ def _period(found: Registration) -> Json:
 
 
 def _is_over(found: Registration) -> bool:
-    """FHIR has one word for start and end: whether both are known."""
+    """Return whether the completion date is actual, because FHIR has one flag for both the start and the end."""
     return found.status.completion_date_struct.type == ACTUAL
 
 
@@ -152,7 +152,7 @@ def _arms(found: Registration) -> Iterator[Json]:
 
 
 def _outcomes(found: Registration) -> Iterator[Json]:
-    """Of all kinds, as R5 has them: the time of measuring stands behind the name."""
+    """Yield all outcomes in R5 form, with the time frame appended to the name."""
     outcomes = found.outcomes
     listed = outcomes.primary_outcomes, outcomes.secondary_outcomes, outcomes.other_outcomes
     for kind, some in zip(OUTCOMES, listed, strict=True):

@@ -1,9 +1,9 @@
-"""Registrations in the XML that ClinicalTrials.gov gave until 2024, of which histories are made.
+"""Read and write the XML format that ClinicalTrials.gov used until 2024, in which archived histories are stored.
 
-People stand in it with name, telephone and address. They are left out, as is all that a registration has no place for.
-One table says which element is which member, for reading and for writing.
+People's names and contact details are omitted, as is everything that a registration has no field for. One table
+maps elements to fields for both reading and writing.
 
-Source: https://clinicaltrials.gov/ct2/html/images/info/public.xsd, as archived, and records in both forms.
+Source: https://clinicaltrials.gov/ct2/html/images/info/public.xsd, as archived, and records in both formats.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PROCESSED: Final = "ClinicalTrials.gov processed this data on "
 
 BLIND: Final = ("NONE", "SINGLE", "DOUBLE", "TRIPLE", "QUADRUPLE")
 MASKED: Final = ("PARTICIPANT", "CARE_PROVIDER", "INVESTIGATOR", "OUTCOMES_ASSESSOR")
-"""Who may not know which treatment somebody gets."""
+"""The roles that can be blinded to the treatment."""
 
 _BLINDED: Final = re.compile(r"([^()]+?)\s*(?:\(([^()]*)\))?")
 _OPEN: Final = "NONE"
@@ -39,7 +39,7 @@ _OPEN: Final = "NONE"
 
 @dataclass(slots=True)
 class Element:
-    """An element of XML."""
+    """An XML element."""
 
     name: str
     attributes: dict[str, str] = field(default_factory=dict)
@@ -48,18 +48,18 @@ class Element:
 
     @property
     def line(self) -> str:
-        """Its text, in one line."""
+        """The element's text with its whitespace collapsed."""
         return " ".join("".join(self.parts).split())
 
     def all(self, path: str) -> list[Element]:
-        """Every element at a path below this one: `location/facility/name`."""
+        """Return all descendants at a path such as `location/facility/name`."""
         found = [self]
         for name in path.split("/"):
             found = [one for element in found for one in element.children if one.name == name]
         return found
 
     def add(self, path: str, made: Element) -> None:
-        """Put one at the end of a path, whose elements are made where they are missing."""
+        """Append an element at a path, creating missing parents."""
         parents, _, made.name = path.rpartition("/")
         place = self
         for name in parents.split("/") if parents else ():
@@ -69,11 +69,11 @@ class Element:
         place.children.append(made)
 
 
-# --- what a member looks like -----------------------------------------------------------------------------------------
+# --- field converters -------------------------------------------------------------------------------------------------
 
 
 class Kind(NamedTuple):
-    """How elements are read as the value of a member, and how it is written as elements."""
+    """The functions that convert between XML elements and a field's value."""
 
     read: Callable[[list[Element]], Any]
     write: Callable[[Any], list[Element]]
@@ -104,8 +104,10 @@ def _count(found: list[Element]) -> dict[str, Any]:
 
 
 def _masking(found: list[Element]) -> dict[str, Any]:
-    """`Double (Participant, Investigator)`, or who does not know alone. It was double-blind once, however many did not
-    know."""
+    """Parse masking such as `Double (Participant, Investigator)`, or a bare list of roles.
+
+    The level is derived from the roles, because old records say double-blind for any number of them.
+    """
     said = _BLINDED.fullmatch(_first(found))
     if said is None or code(said[0]) == _OPEN:
         return {"masking": _OPEN if said else ""}
@@ -124,7 +126,7 @@ def _phases(found: list[Element]) -> list[str]:
 
 
 def _type_of(value: dict[str, str]) -> str:
-    """As the registry wrote it in this form."""
+    """Return the legacy spelling of an actual or estimated value."""
     return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(value.get("type", ""), "")
 
 
@@ -162,7 +164,7 @@ HEADER: Final = Kind(
 Rows = Sequence[tuple[str, str, "Kind | Rows"]]
 
 
-# --- which is which ---------------------------------------------------------------------------------------------------
+# --- element mapping --------------------------------------------------------------------------------------------------
 
 
 _FIRM: Final[Rows] = (("agency", "name", TEXT), ("agency_class", "class", CODE))
@@ -281,19 +283,19 @@ ROWS: Final[Rows] = (
         _PAPER,
     ),
 )
-"""The path of an element, the member that it is, and how: in the order of the schema. `[]` marks a list."""
+"""Each element's path, its field and its converter, in schema order. `[]` marks a list."""
 RENAMED: Final = {
     "study_first_submitted": "firstreceived_date",
     "results_first_submitted": "firstreceived_results_date",
     "last_update_submitted": "lastchanged_date",
 }
-"""What files had until 2018."""
+"""The element names that were used until 2018."""
 PEOPLE: Final = (
     *("overall_official/last_name", "overall_contact/last_name", "overall_contact_backup/last_name"),
     *("location/contact/last_name", "location/investigator/last_name"),
     *("responsible_party/investigator_full_name", "responsible_party/name_title"),
 )
-"""Where people are named."""
+"""The paths of elements that name people."""
 IN_A_LINE: Final = {
     "allocation": "Allocation",
     "intervention_model": "Intervention Model",
@@ -302,18 +304,17 @@ IN_A_LINE: Final = {
     "primary_purpose": "Primary Purpose",
     "time_perspective": "Time Perspective",
 }
-"""The parts of a design, which files had in one line until 2016: `Allocation: Randomized, Masking: Double-Blind`."""
+"""The design fields that shared one line until 2016, as in `Allocation: Randomized, Masking: Double-Blind`."""
 
 
 # --- reading ----------------------------------------------------------------------------------------------------------
 
 
 def read(raw: bytes) -> Registration:
-    """The registration in a document in UTF-8. Raises Refused `register.bad_file`, `register.bad_member`,
-    `bundle.*`."""
+    """Parse a UTF-8 XML registration. Raises `register.bad_file`, `register.bad_member` or `bundle.*`."""
     root = _Tree().root(raw)
     if root.name != ROOT:
-        raise BAD_FILE(f"its first element is {root.name:.40}, and not {ROOT}")
+        raise BAD_FILE(f"its root element is {root.name:.40}, and not {ROOT}")
     _modernise(root)
     found = _members(root, ROWS)
     found["hasResults"] = bool(root.all("clinical_results"))
@@ -321,7 +322,7 @@ def read(raw: bytes) -> Registration:
 
 
 def _modernise(root: Element) -> None:
-    """Older names and forms as the newest schema has them."""
+    """Rewrite older element names and forms to the latest schema."""
     for name, old in RENAMED.items():
         if not root.all(name):
             for one in root.all(old):
@@ -329,7 +330,7 @@ def _modernise(root: Element) -> None:
     if code(_first(root.all("study_type"))) != "INTERVENTIONAL":
         root.children = [
             one for one in root.children if one.name != "phase"
-        ]  # it was N/A once, and is left out now
+        ]  # older records have N/A where newer ones omit the phase
     (line,) = root.all("study_design")[:1] or [Element("")]
     for name, called in IN_A_LINE.items():
         said = re.search(rf"\b{called}: (.+?)(?=, [A-Z][A-Za-z ]+: |$)", line.line)
@@ -357,7 +358,7 @@ def _members(element: Element, rows: Rows) -> dict[str, Any]:
 
 
 class _Tree:
-    """Reads the elements of a document, within limits."""
+    """An XML tree builder with size and depth limits."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -365,7 +366,7 @@ class _Tree:
         self._root: Element | None = None
 
     def root(self, raw: bytes) -> Element:
-        """The first element. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+        """Parse a document and return its root. Raises `bundle.not_xml`, `bundle.too_deep` or `bundle.oversized`."""
         parser = parser_for(self._begin, self._end)
         parser.buffer_text = True
         parser.CharacterDataHandler = self._heard
@@ -398,7 +399,7 @@ class _Tree:
 
 
 def written(found: Registration) -> bytes:
-    """A registration in this form. Reading it gives the same again, but for what the form has no place for."""
+    """Serialise a registration as legacy XML. It round-trips, except for fields that the format lacks."""
     root = Element(ROOT)
     _add_members(root, msgspec.to_builtins(found), ROWS)
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{_xml(root, "")}\n'.encode()

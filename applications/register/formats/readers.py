@@ -1,14 +1,13 @@
-"""Registrations in any form that registries and hospitals have them in, read and written.
+"""Read and write registrations in the formats that registries and hospitals use.
 
-| form | what it is |
+| format | content |
 | --- | --- |
-| `ctgov` | ClinicalTrials.gov's API v2, and what is published here: a study, a page of them, or the history of one |
-| `xml` | the registry's older XML |
-| `tables` | AACT's `studies` and `design_outcomes`, which belong together |
-| `r4`, `r5` | `ResearchStudy` of FHIR, alone or in a Bundle |
+| `ctgov` | ClinicalTrials.gov API v2, which is also the published form: a study, a page of studies, or a history |
+| `xml` | ClinicalTrials.gov's legacy XML |
+| `tables` | AACT's `studies` and `design_outcomes` tables together |
+| `r4`, `r5` | A FHIR `ResearchStudy`, alone or in a Bundle |
 
-What a registry has said stays its own: each copy names it, the day on which it processed the data, and what was left
-out.
+Every copy of a registry's data credits the registry and states its processing date and what was omitted.
 """
 
 from __future__ import annotations
@@ -31,14 +30,17 @@ SOURCE: Final = "ClinicalTrials.gov"
 LEFT_OUT: Final = "Names, numbers and addresses of people are left out."
 NAMES: Final = frozenset({"name", "investigatorFullName", "oldNameTitle"})
 PEOPLE: Final = frozenset({"centralContacts", "contacts", "overallOfficials", "responsibleParty"})
-"""Members of the API in which people are named, and how."""
+"""The API sections that name people. NAMES lists their name fields."""
 
 Form = Literal["ctgov", "r4", "r5", "tables", "xml"]
 
 
 def read(files: Sequence[bytes]) -> list[Registration]:
-    """All registrations in some files that were named together, in their order. Raises Refused `register.bad_file`,
-    `register.bad_member`, `bundle.*`."""
+    """Return all registrations in a set of files.
+
+    Raises:
+        Refused: `register.bad_file`, `register.bad_member` or `bundle.*`.
+    """
     found: list[Registration] = []
     rows: list[Sequence[aact.Row]] = []
     for raw in files:
@@ -66,7 +68,7 @@ def _of_one(text: bytes) -> list[Registration]:
 
 
 def _studies(value: Any, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The studies of the API's answer, and where each stands: alone, in a page or a list, or as versions of one."""
+    """Yield each study of an API response with its position: a single study, a page, a list or a version history."""
     if isinstance(value, dict) and "protocolSection" in value:
         yield where, value
         return
@@ -75,7 +77,7 @@ def _studies(value: Any, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
         listed = value.get("studies", value.get("versions", value.get("study")))
     listed = [listed] if isinstance(listed, dict) else listed
     if not isinstance(listed, list) or not listed or not all(isinstance(one, dict) for one in listed):
-        raise BAD_FILE("it has no protocolSection, which is where a registration stands")
+        raise BAD_FILE("it has no protocolSection, so it is not a registration")
     for place, one in enumerate(listed):
         yield from _studies(one, f"{where}{place}: " if len(listed) > 1 else where)
 
@@ -86,7 +88,7 @@ def _is_fhir(value: Any) -> bool:
 
 
 def _people(value: Any, is_named: bool = False) -> Iterator[str]:
-    """The people whom a study names."""
+    """Yield the names of the people that a study mentions."""
     if isinstance(value, list):
         for one in value:
             yield from _people(one, is_named)
@@ -98,7 +100,7 @@ def _people(value: Any, is_named: bool = False) -> Iterator[str]:
 
 
 def _sourced(found: Registration) -> Registration:
-    """With the source that its registry wants to be named."""
+    """Add the source attribution that ClinicalTrials.gov requires."""
     if found.source or not found.protocol_section.identification_module.nct_id:
         return found
     processed = found.derived_section.misc_info_module.version_holder
@@ -107,8 +109,11 @@ def _sourced(found: Registration) -> Registration:
 
 
 def written(found: Sequence[Registration], form: Form) -> dict[str, bytes]:
-    """Files of a form, by how their names end. All but tables have one registration each. Raises Refused
-    `register.bad_file`."""
+    """Serialise registrations to files, keyed by file name suffix. Only `tables` accepts more than one.
+
+    Raises:
+        Refused: `register.bad_file`.
+    """
     if form == "tables":
         return {f"-{name}": raw for name, raw in aact.written(found).items()}
     (one,) = found

@@ -1,4 +1,4 @@
-"""What the registry's older forms say in words, in the codes of its API, and back.
+"""Convert between the labels of ClinicalTrials.gov's legacy formats and the codes of its API.
 
 code("Single Group Assignment")        SINGLE_GROUP
 text("SINGLE_GROUP")                   Single Group Assignment
@@ -29,7 +29,7 @@ _TEXTS: Final = {
     "SEQUENTIAL": "Sequential Assignment",
     "SINGLE_GROUP": "Single Group Assignment",
 }
-"""Those that are not the code's words with capital letters."""
+"""The labels that are not simply the code's words, capitalised."""
 _CODES: Final = {
     **{text.casefold(): code for code, text in _TEXTS.items()},
     "accepts healthy volunteers": "YES",
@@ -52,13 +52,13 @@ _NO_LETTERS: Final = re.compile(r"[^A-Z0-9]+")
 
 
 def code(said: str) -> str:
-    """The registry's code for what it says in words, or nothing for nothing."""
+    """Return the registry's code for a label, or an empty string for an empty label."""
     bare = " ".join(said.split())
     return _CODES.get(bare.casefold()) or _NO_LETTERS.sub("_", bare.upper()).strip("_")
 
 
 def text(code: str) -> str:
-    """How the registry writes a code in words."""
+    """Return the registry's label for a code."""
     return _TEXTS.get(code) or " ".join(
         word.lower() if word.lower() in _LOWER else word.capitalize() for word in code.split("_")
     )

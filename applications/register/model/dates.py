@@ -1,7 +1,6 @@
-"""Days as registries write them: `2019-02-22`, or `2019-02` where nobody says the day.
+"""Dates as registries write them: `2019-02-22`, or `2019-02` if the day is not given.
 
-A month stands for any of its days. So what is compared with it has an answer only where that is the same for all of
-them: nobody guesses the middle of a month.
+A month represents any of its days. A comparison has a result only if it holds for all of them; no day is guessed.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from consilium.contracts.api import DAY_MS
 from consilium.formats import dates, typed_dates
 
 YEARS: Final = range(1900, 2201)
-"""Others are slips of the pen."""
+"""The plausible years. Any other is treated as a typing error."""
 EPOCH: Final = date(1970, 1, 1)
 
 
@@ -21,22 +20,21 @@ Order = Literal["after", "before", "cannot tell"]
 
 
 class Span(NamedTuple):
-    """The days that a date may mean, the first and the last."""
+    """The first and last day that a date can mean."""
 
     first: date
     last: date
 
 
 class Compared(NamedTuple):
-    """Whether one day is before another or after it, and by how many days at least: below zero where it is before. The
-    same day is `before`, by none."""
+    """The order of two dates and their minimum distance in days, negative if before. The same day is `before` by 0."""
 
     order: Order
     days: int | None = None
 
 
 def span(text: str) -> Span | None:
-    """What a date means, or a time; None where it is neither, or of no such century."""
+    """Parse a date or date-time, or return None if it is invalid or its year is implausible."""
     try:
         found = dates.parse(text)
     except ValueError:
@@ -45,7 +43,7 @@ def span(text: str) -> Span | None:
 
 
 def compare(one: Span | None, other: Span | None) -> Compared:
-    """Where a month stands on either side, the answer must hold for each of its days."""
+    """Compare two dates. If either is a month, the result must hold for each of its days."""
     if one is None or other is None:
         return Compared("cannot tell")
     if one.last <= other.first:
@@ -56,8 +54,10 @@ def compare(one: Span | None, other: Span | None) -> Compared:
 
 
 def iso(text: str) -> str:
-    """`July 29, 2008` and `July 2008`, as the registry wrote once, and `29 Jul 2008` or `2008/07/29`, as others do, in
-    today's form. Others are as they are, also what may be two days: `05/12/2008`."""
+    """Convert dates such as `July 29, 2008`, `July 2008`, `29 Jul 2008` or `2008/07/29` to ISO 8601.
+
+    Any other text is returned unchanged, including ambiguous dates such as `05/12/2008`.
+    """
     if month := typed_dates.parse_month(text):
         return month.isoformat()[:7]
     days = typed_dates.possible_days(text)
@@ -65,7 +65,7 @@ def iso(text: str) -> str:
 
 
 def in_words(text: str) -> str:
-    """What `iso` reads, of a date."""
+    """Format an ISO date in the registry's legacy style, such as `July 29, 2008`."""
     meant = span(text)
     if meant is None or len(text) < 7:
         return text
@@ -74,10 +74,10 @@ def in_words(text: str) -> str:
 
 
 def day_of(time_ms: int) -> date:
-    """The day of a block time, in UTC."""
+    """Return the UTC date of a block time."""
     return date.fromordinal(EPOCH.toordinal() + time_ms // DAY_MS)
 
 
 def number_of(day: date) -> int:
-    """Days since 1970."""
+    """Return a date as days since 1970."""
     return day.toordinal() - EPOCH.toordinal()

@@ -1,10 +1,10 @@
-"""What the versions of a trial say together: facts, which anybody gets from the same documents, and no judgement.
+"""Derive objective facts from a trial's versions, which anyone can reproduce from the same documents.
 
-*Registered after the start* and *the primary outcome changed while recruiting* are facts. Whether another text has
-another meaning, and why somebody changed it, only people can say.
+*Registered after the start* and *the primary outcome changed while recruiting* are facts. Whether a new text means
+something different, and why it was changed, is left to the reader.
 
-Everything here follows from the documents and from the block times at which they were said. `portal/facts.js` has the
-same rules for browsers, and a test holds the two against each other.
+The only inputs are the documents and their block times. `portal/facts.js` implements the same rules for browsers,
+and a test compares the two.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ PHASES: Final[dict[str, Phase]] = {
     "TERMINATED": "after completion",
     "WITHDRAWN": "nobody enrolled",
 }
-"""In which phase a trial is by its status. Others leave that to its dates."""
+"""The phase that each status implies. For other statuses, the dates decide."""
 PARTS: Final = {
     "arms_interventions_module": "treatments",
     "conditions_module": "conditions",
@@ -60,12 +60,12 @@ PARTS: Final = {
     "oversight_module": "oversight",
     "sponsor_collaborators_module": "sponsors",
 }
-"""What people call the other parts of a registration."""
+"""The display names of a registration's other modules."""
 PAPERS: Final = (("has_protocol", "protocol"), ("has_sap", "analysis plan"), ("has_icf", "consent form"))
 
 
 class Heard(NamedTuple):
-    """A registration, which version of the trial it is, and the block time at which it was said."""
+    """A registration with its version number and the block time at which it was recorded."""
 
     version: int
     said_ms: int
@@ -73,20 +73,24 @@ class Heard(NamedTuple):
 
     @property
     def day(self) -> Span:
-        """Of which day it is, by its registry's word. Nobody speaks of a day to come: then, and without a registry, it
-        is the day on which it was said. Else its owner could put a change before the start."""
+        """The version's date according to its registry, or else the date on which it was recorded here.
+
+        The registry's date is ignored if it is in the future or the trial has no registry number. Otherwise an
+        owner could backdate a change to before the start.
+        """
         said = days.day_of(self.said_ms)
         own = self.registration.day if self.registration.is_on_record else None
         return own if own is not None and own.first <= said else Span(said, said)
 
 
 class _Fact(msgspec.Struct, frozen=True):
-    """For people and programs: as JSON, members are named as here."""
+    """The base class of facts, whose field names are also their JSON keys."""
 
 
 class Timing(_Fact, frozen=True):
-    """Whether something happened `before` the start or `after` it, on which day, and by how many days at least: below
-    zero where it was before."""
+    """An event's date, whether it was `before` or `after` the start, and the minimum distance in days (negative if
+    before).
+    """
 
     verdict: Verdict
     day: str
@@ -94,8 +98,10 @@ class Timing(_Fact, frozen=True):
 
 
 class Change(_Fact, frozen=True):
-    """A field that another version has otherwise: what it was, and what it became. Of outcomes it is their number, and
-    `gone` and `come` are the texts."""
+    """A field's old and new value.
+
+    For outcomes these are counts, and `gone` and `come` are the removed and added texts.
+    """
 
     what: str
     was: str | int | None
@@ -105,7 +111,7 @@ class Change(_Fact, frozen=True):
 
 
 class OutcomeChange(_Fact, frozen=True):
-    """Primary outcomes whose text changed: in which phase of the trial, of which kind, and both texts."""
+    """A change to the primary outcomes: the trial's phase, the kind of change, and the old and new texts."""
 
     version: int
     day: str
@@ -116,7 +122,7 @@ class OutcomeChange(_Fact, frozen=True):
 
 
 class Step(_Fact, frozen=True):
-    """What a version has otherwise than the one before it; `also` names further parts."""
+    """The differences between a version and the one that it `follows`. `also` names other changed modules."""
 
     version: int
     follows: int
@@ -126,7 +132,7 @@ class Step(_Fact, frozen=True):
 
 
 class PublishedPaper(_Fact, frozen=True):
-    """A protocol, analysis plan or consent form that the registry has published: of which day that version is."""
+    """A protocol, analysis plan or consent form that the registry published, with its date and the trial's phase."""
 
     paper: str
     day: str
@@ -134,8 +140,11 @@ class PublishedPaper(_Fact, frozen=True):
 
 
 class Facts(_Fact, frozen=True):
-    """All of it. `registered` is by the registry's word, `entered` by this ledger's proof. `current` is the newest
-    version, whichever was said last."""
+    """All facts about a trial.
+
+    `registered` uses the registry's date and `entered` this ledger's. `current` is the version with the latest
+    date, even if another was recorded after it.
+    """
 
     current: int
     registered: Timing
@@ -146,7 +155,7 @@ class Facts(_Fact, frozen=True):
 
 
 def facts(said: Sequence[Heard]) -> Facts:
-    """Of at least one version, in any order."""
+    """Derive the facts from one or more versions, given in any order."""
     ordered = in_order(said)
     current = ordered[-1].registration
     steps = [step(*pair) for pair in pairwise(ordered)]
@@ -162,7 +171,7 @@ def facts(said: Sequence[Heard]) -> Facts:
 
 
 def in_order(said: Sequence[Heard]) -> list[Heard]:
-    """By the days that they are of: an older one that was said later never becomes the current one."""
+    """Sort versions by their own dates, so that an old version recorded late does not become the current one."""
     return sorted(said, key=lambda one: (one.day.first, one.version))
 
 
@@ -170,8 +179,7 @@ def in_order(said: Sequence[Heard]) -> list[Heard]:
 
 
 def registered(ordered: Sequence[Heard]) -> Timing:
-    """Whether a trial was registered before it began: on the day that its registry names; else on that on which it was
-    first said here."""
+    """Return whether a trial was registered before its start, by its registry's date or else its first entry here."""
     current = ordered[-1].registration
     day = days.span(current.status.study_first_submit_date) if current.is_on_record else None
     if day is None:
@@ -181,8 +189,10 @@ def registered(ordered: Sequence[Heard]) -> Timing:
 
 
 def timing(registration: Registration, day: Span) -> Timing:
-    """Where a day lies beside the start. A start that was only expected, or has not happened by the trial's own word,
-    makes nothing late."""
+    """Compare a date with the trial's start.
+
+    A start that is only estimated or has not happened cannot make it late.
+    """
     said = written(day)
     if _is_empty(registration):
         return Timing("nobody enrolled", said)
@@ -197,15 +207,14 @@ def timing(registration: Registration, day: Span) -> Timing:
 
 
 def phase(registration: Registration, day: Span) -> Phase:
-    """In which phase a trial was on a day on which it said so: by its status, and where that does not tell, its
-    dates."""
+    """Return the trial's phase on the date of a registration, from its status or else from its dates."""
     if _is_empty(registration):
         return "nobody enrolled"
     return PHASES.get(registration.status.overall_status) or by_dates(registration, day)
 
 
 def by_dates(registration: Registration, day: Span) -> Phase:
-    """Where a day lies between start and completion, which is when the primary outcome was measured in everybody."""
+    """Return the phase of a date relative to the trial's start and primary completion dates."""
     completion = days.span(registration.status.primary_completion_date_struct.date)
     if compare(day, completion).order == "after":
         return "after completion"
@@ -214,7 +223,7 @@ def by_dates(registration: Registration, day: Span) -> Phase:
 
 
 def _is_empty(registration: Registration) -> bool:
-    """Whether nobody ever took part: then nothing was late."""
+    """Return whether the trial never enrolled a participant, in which case nothing counts as late."""
     enrolled = registration.protocol_section.design_module.enrollment_info
     return registration.status.overall_status == "WITHDRAWN" or (
         enrolled.count == 0 and enrolled.type == ACTUAL
@@ -229,11 +238,11 @@ def _papers(registration: Registration) -> Iterator[PublishedPaper]:
         yield PublishedPaper(" with ".join(named) or one.label, one.date, where)
 
 
-# --- from version to version ------------------------------------------------------------------------------------------
+# --- differences between versions -------------------------------------------------------------------------------------
 
 
 def compared(before: Registration, after: Registration) -> tuple[tuple[Change, ...], tuple[str, ...]]:
-    """The fields that say something else, and the other parts that do."""
+    """Return the changed key fields and the names of the other changed modules."""
     changes = [
         Change(what, was, now) for what, of in _FIELDS.items() if (was := of(before)) != (now := of(after))
     ]
@@ -250,7 +259,7 @@ def compared(before: Registration, after: Registration) -> tuple[tuple[Change, .
 
 
 def step(before: Heard, after: Heard) -> Step:
-    """What a version has otherwise than another, which may lie far apart."""
+    """Return the differences between any two versions."""
     changes, also = compared(before.registration, after.registration)
     return Step(after.version, before.version, written(after.day), changes, also)
 
@@ -272,7 +281,7 @@ def _outcome_changes(ordered: Sequence[Heard]) -> Iterator[OutcomeChange]:
 
 
 def _apart(old: Sequence[str], new: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """What one list has and the other has not, whatever their order; each as often as it is there."""
+    """Return the items that were removed and added, ignoring order but counting duplicates."""
     gone, come = list(old), list(new)
     for one in old:
         if one in come:
@@ -282,7 +291,7 @@ def _apart(old: Sequence[str], new: Sequence[str]) -> tuple[tuple[str, ...], tup
 
 
 def _kinds(before: Registration, after: Registration) -> Iterator[str]:
-    """What happened to primary outcomes, as far as their text tells."""
+    """Classify the changes to the primary outcomes from their texts."""
     old, new = list(before.outcomes.primary_outcomes), list(after.outcomes.primary_outcomes)
     gone = [one for one in old if text_of(one) not in map(text_of, new)]
     come = [one for one in new if text_of(one) not in map(text_of, old)]
@@ -304,7 +313,7 @@ def _kinds(before: Registration, after: Registration) -> Iterator[str]:
 
 
 def _moved(changed: list[Outcome], others: Sequence[Outcome], kind: str) -> Iterator[str]:
-    """Those that stand among the secondary ones of the other version leave the list."""
+    """Remove from `changed` the outcomes that are secondary in the other version, and yield `kind` if any were."""
     there = {_words(one.measure) for one in others}
     found = [one for one in changed if _words(one.measure) in there]
     for one in found:
@@ -322,7 +331,7 @@ def _is_timing(one: Outcome, other: Outcome) -> bool:
 
 
 def _is_wording(one: Outcome, other: Outcome) -> bool:
-    """Whether more than half of their words are the same."""
+    """Return whether two outcome measures share more than half of their words."""
     old, new = set(_words(one.measure)), set(_words(other.measure))
     return 2 * len(old & new) > max(len(old), len(new))
 
@@ -332,27 +341,27 @@ def _words(said: str) -> tuple[str, ...]:
 
 
 def text_of(outcome: Outcome) -> str:
-    """All that is said of an outcome, in a line: alike however its lines were broken."""
+    """Return an outcome's measure, time frame and description on one line, with whitespace normalised."""
     how = " ".join(outcome.description.split())
     return f"{name_of(outcome)}: {how}" if how else name_of(outcome)
 
 
 def name_of(outcome: Outcome) -> str:
-    """What is measured, and when."""
+    """Return an outcome's measure and time frame."""
     measure, when = " ".join(outcome.measure.split()), " ".join(outcome.time_frame.split())
     return f"{measure} [{when}]" if when else measure
 
 
 def _bare(registration: Registration, member: str) -> list[str]:
-    """A part of a registration, however its lines were broken."""
+    """Return a module's content in a form that ignores line breaks."""
     part = getattr(registration.protocol_section, member)
-    if isinstance(part, Design):  # how many take part is a field of its own
+    if isinstance(part, Design):  # enrolment is compared as a separate field
         part = msgspec.structs.replace(part, enrollment_info=Enrolment())
     return msgspec.json.encode(part).decode().replace("\\n", " ").split()
 
 
 def written(day: Span) -> str:
-    """As registries write it: a month where nobody says the day."""
+    """Format a date as registries do: as a month if the day is not given."""
     return day.first.isoformat() if day.first == day.last else day.first.isoformat()[:7]
 
 
@@ -367,4 +376,4 @@ _FIELDS: Final[dict[str, Callable[[Registration], str | int | None]]] = {
     "primary completion": _date_of("primary_completion_date_struct"),
     "first registered": lambda one: one.status.study_first_submit_date or None,
 }
-"""The fields whose old and new values everybody wants to see."""
+"""The key fields, whose old and new values are reported."""

@@ -1,7 +1,7 @@
-"""A registration: what a registry has on record of a trial, in the form of ClinicalTrials.gov's API v2.
+"""The model of a trial registration, in the structure of ClinicalTrials.gov's API v2.
 
-What is published is this form, whichever form came in, so that everybody compares the same thing. The types are a list
-of what may pass: names, numbers and addresses of people have no place here, and are left out.
+Every input format is converted to this one before publication, so that all readers compare the same data. The types
+act as an allowlist: people's names and contact details have no fields and are dropped.
 
 Source: ClinicalTrials.gov API v2, https://clinicaltrials.gov/data-api/about-api/study-data-structure.
 """
@@ -37,12 +37,12 @@ STATUSES: Final = {
     "WITHDRAWN": "Withdrawn",
     "WITHHELD": "Withheld",
 }
-"""How a trial stands, in the registry's codes and its words."""
+"""The registry's status codes and their labels."""
 ESTIMATED: Final = "ESTIMATED"
 ACTUAL: Final = "ACTUAL"
 INDIVIDUAL: Final = "INDIV"
 SOMEBODY: Final = "A person"
-"""Stands for the name of a sponsor that is no institution."""
+"""The replacement for the name of a sponsor who is an individual."""
 
 _ON_RECORD: Final = re.compile(r"NCT[0-9]{8}")
 _NOTHING: Final[tuple[Any, ...]] = (None, "", [], {})
@@ -51,10 +51,10 @@ _NOTHING: Final[tuple[Any, ...]] = (None, "", [], {})
 class _Part(
     msgspec.Struct, frozen=True, omit_defaults=True, rename="camel", repr_omit_defaults=True, kw_only=True
 ):
-    """Members are named as the registry names them, and those that say nothing are left out."""
+    """The base class of registration modules, which use the registry's field names and omit empty fields."""
 
 
-# --- its parts --------------------------------------------------------------------------------------------------------
+# --- modules ----------------------------------------------------------------------------------------------------------
 
 
 class Dated(_Part, frozen=True):
@@ -65,7 +65,7 @@ class Dated(_Part, frozen=True):
 
 
 class Number(_Part, frozen=True):
-    """A number under which somebody has the trial."""
+    """An identifier that a sponsor or registry has assigned to the trial."""
 
     id: str = ""
     type: str = ""
@@ -184,7 +184,7 @@ class Arms(_Part, frozen=True):
 
 
 class Outcome(_Part, frozen=True):
-    """What is measured, and when."""
+    """An outcome measure and its time frame."""
 
     measure: str = ""
     description: str = ""
@@ -230,7 +230,7 @@ class Sharing(_Part, frozen=True):
 
 
 class Protocol(_Part, frozen=True):
-    """The modules of `protocolSection` that are no people's."""
+    """The modules of `protocolSection`, without personal details."""
 
     identification_module: Identification = Identification()
     status_module: Status = Status()
@@ -247,7 +247,7 @@ class Protocol(_Part, frozen=True):
 
 
 class Paper(_Part, frozen=True):
-    """A protocol, an analysis plan or a consent form that the registry published, and the day of that version."""
+    """A protocol, analysis plan or consent form that the registry published, with that version's date."""
 
     type_abbrev: str = ""
     has_protocol: bool = False
@@ -278,8 +278,7 @@ class Derived(_Part, frozen=True):
 
 
 class Registration(_Part, frozen=True):
-    """See the module. `source` says whose data it is, of which day, and what was left out: the registry's terms want it
-    in every copy."""
+    """A trial registration. `source` gives the data's origin, date and omissions, as the registry's terms require."""
 
     source: str = ""
     protocol_section: Protocol = Protocol()
@@ -297,13 +296,13 @@ class Registration(_Part, frozen=True):
 
     @property
     def title(self) -> str:
-        """What it is called, shortly."""
+        """The brief title, or else the official title."""
         named = self.protocol_section.identification_module
         return named.brief_title or named.official_title
 
     @property
     def numbers(self) -> list[str]:
-        """Its numbers at registries, that of ClinicalTrials.gov first."""
+        """The trial's registry numbers, with that of ClinicalTrials.gov first."""
         named = self.protocol_section.identification_module
         return numbers_in(
             (named.nct_id, named.org_study_id_info.id, *(one.id for one in named.secondary_id_infos))
@@ -311,27 +310,26 @@ class Registration(_Part, frozen=True):
 
     @property
     def is_on_record(self) -> bool:
-        """Whether it goes by a number of ClinicalTrials.gov, where everybody checks the days that it names. Without one
-        they are its owner's word."""
+        """Whether it has a ClinicalTrials.gov number, so that its dates can be checked independently of its owner."""
         return _ON_RECORD.fullmatch(self.protocol_section.identification_module.nct_id) is not None
 
     @property
     def start(self) -> Span | None:
-        """When it began, or will begin."""
+        """The trial's actual or planned start date."""
         return dates.span(self.status.start_date_struct.date)
 
     @property
     def day(self) -> Span | None:
-        """Of which day it is: when the registry was told this."""
+        """The date on which this version was submitted to the registry."""
         return dates.span(self.status.last_update_submit_date)
 
     @property
     def target(self) -> int | None:
-        """How many take part, or shall."""
+        """The actual or planned number of participants."""
         return self.protocol_section.design_module.enrollment_info.count
 
     def is_same(self, other: Registration) -> bool:
-        """Whether both say the same, wherever and whenever they were fetched."""
+        """Return whether two registrations have the same content, ignoring where and when they were fetched."""
         return self._said() == other._said()
 
     def _said(self) -> Registration:
@@ -342,10 +340,12 @@ class Registration(_Part, frozen=True):
 
 
 def made(value: Any, where: str = "", people: Collection[str] = ()) -> Registration:
-    """A registration of its members as JSON values; `where` is where they stand, for people. A sponsor may be one of
-    the `people` whom the original names: then the name is left out too.
+    """Build a validated registration from JSON values. `where` is a prefix for error messages.
 
-    Raises Refused `register.bad_member`.
+    A sponsor's name is removed if it matches one of the `people` that the original names.
+
+    Raises:
+        Refused: `register.bad_member`.
     """
     try:
         found = msgspec.convert(lean(value), Registration)
@@ -355,18 +355,17 @@ def made(value: Any, where: str = "", people: Collection[str] = ()) -> Registrat
 
 
 def checked(registration: Registration, where: str = "") -> Registration:
-    """With its status as one of the registry's codes. Raises Refused `register.bad_member` for what is none, and for
-    dates that do not exist."""
+    """Validate the dates, enrolment and status, and normalise the status to a code. Raises `register.bad_member`."""
     for name, text in _dates(registration):
         if text and dates.span(text) is None:
-            raise BAD_MEMBER(f"{where}{name}: {text[:40]!r} is no date: 2026-03-30, or 2026-03")
+            raise BAD_MEMBER(f"{where}{name}: {text[:40]!r} is not a date: write 2026-03-30 or 2026-03")
     count = registration.target
     if count is not None and count < 0:
         raise BAD_MEMBER(f"{where}enrollmentInfo.count: {count} people")
     said = registration.status.overall_status
     code = status_code(said)
     if code is None:
-        raise BAD_MEMBER(f"{where}overallStatus: {said[:40]!r} is none of {', '.join(STATUSES)}")
+        raise BAD_MEMBER(f"{where}overallStatus: {said[:40]!r} is not one of {', '.join(STATUSES)}")
     if code == said:
         return registration
     status = msgspec.structs.replace(registration.status, overall_status=code)
@@ -375,7 +374,7 @@ def checked(registration: Registration, where: str = "") -> Registration:
 
 
 def _without(people: Collection[str], found: Registration) -> Registration:
-    """Sponsors that are persons, without their names."""
+    """Replace the names of sponsors who are individuals."""
     names = {bare_name(one) for one in people} - {""}
     protocol = found.protocol_section
     named, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
@@ -401,20 +400,19 @@ def _without(people: Collection[str], found: Registration) -> Registration:
 
 
 def bare_name(name: str) -> str:
-    """A person's name without titles behind it: `Ada Mispel, MD`."""
+    """Normalise a person's name and drop trailing titles, as in `Ada Mispel, MD`."""
     return " ".join(name.partition(",")[0].casefold().split())
 
 
 def status_code(text: str) -> str | None:
-    """The registry's code for a status, which may be written in words; None where there is none."""
+    """Return the registry's code for a status code or label, or None if it is unknown."""
     code = "_".join(text.replace(",", " ").replace("_", " ").upper().split())
     code = "UNKNOWN" if code == "UNKNOWN_STATUS" else code
     return code if code in STATUSES or not code else None
 
 
 def written(registration: Registration) -> bytes:
-    """As JSON for people and programs: the same registration gives the same bytes. Raises Refused
-    `register.bad_file`."""
+    """Serialise a registration as canonical, readable JSON. Raises `register.bad_file` if it is too large."""
     raw = msgspec.json.format(msgspec.json.encode(lean(msgspec.to_builtins(registration))), indent=1) + b"\n"
     if len(raw) > REGISTRATION_BYTES_MAX:
         raise BAD_FILE(f"it would have {len(raw)} bytes; the limit is {REGISTRATION_BYTES_MAX}")
@@ -422,8 +420,11 @@ def written(registration: Registration) -> bytes:
 
 
 def require_complete(registration: Registration) -> None:
-    """That it says enough to be one by itself. What a registry has on record is taken as it is: the registry answers
-    for what is missing there. Raises Refused `register.incomplete`."""
+    """Raise `register.incomplete` if the title, sponsor or primary outcome is missing.
+
+    A registration with a ClinicalTrials.gov number is accepted as it is, because the registry is responsible for
+    its content.
+    """
     protocol = registration.protocol_section
     if protocol.identification_module.nct_id:
         return
@@ -441,7 +442,7 @@ def require_complete(registration: Registration) -> None:
 
 
 def _dates(registration: Registration) -> Iterator[tuple[str, str]]:
-    """All dates, and how the registry calls them."""
+    """Yield every date with the registry's name for its field."""
     for part in (registration.status, *registration.document_section.large_document_module.large_docs):
         for field in msgspec.structs.fields(part):
             if field.name.removesuffix("_struct").endswith("date"):
@@ -454,7 +455,7 @@ def _dates(registration: Registration) -> Iterator[tuple[str, str]]:
 
 
 def lean(value: Any) -> Any:
-    """Without what says nothing, wherever it stands."""
+    """Recursively remove empty values."""
     if isinstance(value, dict):
         kept = {name: lean(one) for name, one in value.items()}
         return {name: one for name, one in kept.items() if one not in _NOTHING}

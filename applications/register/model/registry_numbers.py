@@ -1,7 +1,7 @@
-"""The numbers under which registries have a trial, however people type them.
+"""Recognise and normalise trial registry numbers.
 
-`nct 04523987` and `https://clinicaltrials.gov/study/NCT04523987` are one number. The patterns are those of the
-registries that the WHO names, and of the EU.
+`nct 04523987` and `https://clinicaltrials.gov/study/NCT04523987` are the same number. The patterns cover the
+registries that the WHO lists, and those of the EU.
 
 Source: WHO, International Clinical Trials Registry Platform, https://www.who.int/clinical-trials-registry-platform.
 """
@@ -36,7 +36,7 @@ REGISTRIES: Final = {
     "UMIN": r"UMIN[0-9]{9}",
     "WHO": r"U[0-9]{4}-[0-9]{4}-[0-9]{4}",
 }
-"""The registries, and how their numbers look in capital letters."""
+"""The pattern of each registry's numbers, in upper case."""
 
 _PREFIX: Final = re.compile(r"(?:EUCTR|EU ?CT(?: NUMBER)?|EUDRACT|JPRN|UTN)[ :-]*(?=[0-9A-Z])")
 _ANY: Final = re.compile("|".join(f"(?P<r{place}>{one})" for place, one in enumerate(REGISTRIES.values())))
@@ -44,7 +44,7 @@ _WITHIN: Final = re.compile(r"\b(?:NCT[0-9]{8}|ISRCTN[0-9]{8}|DRKS[0-9]{8})\b")
 
 
 def number_of(text: str) -> str | None:
-    """The registry's number in what somebody typed, as everybody writes it; None where it is none."""
+    """Return the canonical registry number in a text or URL, or None if there is none."""
     said = " ".join(text.split()).upper()
     bare = _PREFIX.sub("", said, count=1).replace(" ", "")
     if _ANY.fullmatch(bare):
@@ -54,11 +54,11 @@ def number_of(text: str) -> str | None:
 
 
 def registry_of(number: str) -> str:
-    """Which registry has such numbers, or nothing."""
+    """Return the name of the registry that issues this number, or an empty string."""
     found = _ANY.fullmatch(number)
     return "" if found is None else list(REGISTRIES)[int(str(found.lastgroup)[1:])]
 
 
 def numbers_in(said: Iterable[str]) -> list[str]:
-    """The registries' numbers among these texts, each once."""
+    """Return the distinct registry numbers among these texts."""
     return list(dict.fromkeys(number for one in said if (number := number_of(one)) is not None))

@@ -1,8 +1,8 @@
-"""Files that are not open yet: how an institution shows later, or to somebody in private, which file stood when.
+"""Commitments to unpublished files, which prove later, or in private, that a file existed at a given time.
 
-A commitment is a salted hash. The salt follows from a *code* of 32 digits, and that from the institution's wallet, the
-trial and the file: so nobody has to keep anything but the file. Whoever is given file and code, such as an ethics
-committee, sees that it is the very file.
+A commitment is a salted hash. The salt is derived from a 32-digit *code*, which is derived from the institution's
+wallet, the trial and the file. Only the file needs to be kept. A reviewer who is given the file and code, such as
+an ethics committee, can verify the commitment.
 """
 
 from __future__ import annotations
@@ -23,27 +23,27 @@ _TRIAL: Final = Tag("consilium/register-closed-trial/1")
 
 
 def code_of(wallet: Wallet, trial: bytes, content: bytes) -> bytes:
-    """The code of a file (16 bytes), for whoever is to check it."""
+    """Derive the 16-byte code with which a reviewer verifies a file."""
     return _CODE.digest(wallet.root, trial, sha256(content).digest())[:CODE_BYTES]
 
 
 def salt_of(code: bytes) -> bytes:
-    """What stands on the chain once the file is published (32 bytes)."""
+    """Derive the 32-byte salt, which is put on the chain when the file is published."""
     return _SALT.digest(code)
 
 
 def commitment(trial: bytes, code: bytes, content: bytes) -> bytes:
-    """What stands there until then (32 bytes)."""
+    """Return the 32-byte commitment to a file."""
     return contract.commitment_of(trial, salt_of(code), sha256(content).digest())
 
 
 def new_trial(wallet: Wallet, owner: bytes, content: bytes) -> bytes:
-    """The id of a trial that begins with a closed version: the same for the same file, and random-looking to others."""
+    """Derive the id of a trial that starts with a commitment. It is stable for a file and unpredictable to others."""
     return contract.trial_id(owner, _TRIAL.digest(wallet.root, sha256(content).digest()))
 
 
 def versions_of(known: Known, content: bytes, code: bytes | None = None) -> list[int]:
-    """The versions of a trial that are this very file: open ones, and with its code a closed one."""
+    """Return the numbers of the versions that match this file. Unpublished versions match only with their code."""
     file = sha256(content).digest()
     closed = None if code is None else commitment(known.id, code, content)
     return [

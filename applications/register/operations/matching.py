@@ -1,7 +1,7 @@
-"""Which trial of an institution a registration belongs to, and whether it says anything new.
+"""Match a registration to one of an institution's trials, and detect whether it is a new version.
 
-It is found by a registry's number, by the institution's own, or by the title. So the same file may come every night,
-and a whole history in one: each is a version once.
+Trials are matched by registry number, sponsor's number or title. Importing the same file every night, or a whole
+history in one file, therefore records each version once.
 """
 
 from __future__ import annotations
@@ -20,8 +20,10 @@ _TRIAL: Final = Tag("consilium/register-trial/1")
 
 
 class Place(NamedTuple):
-    """Where a registration stands, or will: which version of which trial. `numbers` are those that the trial lacks;
-    None where the ledger knows trial and numbers already."""
+    """The trial and version of a registration.
+
+    `numbers` are the registry numbers to add, or None if the ledger already has the trial and all its numbers.
+    """
 
     trial: bytes
     version: int
@@ -31,7 +33,7 @@ class Place(NamedTuple):
 
 @dataclass(slots=True)
 class _Own:
-    """A trial of the institution, as it will be once all that was placed has been said."""
+    """One of the institution's trials, including the versions that are about to be submitted."""
 
     is_entered: bool = False
     versions: int = 0
@@ -40,24 +42,26 @@ class _Own:
 
     @property
     def firsts(self) -> set[str]:
-        """The numbers that registrations of it have gone by."""
+        """The primary registry numbers of the trial's registrations."""
         return {one.numbers[0] for _, one in self.said if one.numbers}
 
     def has_number_of(self, found: Registration) -> bool:
-        """Whether one goes by a number of the other. To share a third says little: several trials may follow from one
-        protocol."""
+        """Return whether either one's primary number is among the other's numbers.
+
+        A shared secondary number is not enough, because several trials can follow one protocol.
+        """
         return not self.firsts.isdisjoint(found.numbers) or not set(found.numbers[:1]).isdisjoint(
             self.numbers
         )
 
     def may_be(self, found: Registration) -> bool:
-        """Whether a registration can be of this trial: two numbers of one registry are two trials."""
+        """Return whether a registration can belong to this trial. Two numbers from one registry mean two trials."""
         own, first = self.firsts, found.numbers[:1]
         return not first or first[0] in own or registry_of(first[0]) not in map(registry_of, own)
 
 
 class Places:
-    """What an institution's trials have said, as far as some registrations may belong to them."""
+    """Assigns registrations to an institution's existing or new trials."""
 
     def __init__(self, owner: bytes, known: Sequence[Known]) -> None:
         self._owner = owner
@@ -72,7 +76,7 @@ class Places:
         }
 
     def take(self, found: Registration, trial: bytes | None = None) -> Place:
-        """Its place, which is taken from then on; in a trial that somebody named, or its own."""
+        """Assign a registration to its version, reserving a new one if needed, in `trial` or the matching trial."""
         trial = trial or self._trial(found)
         own = self._trials.setdefault(trial, _Own())
         for version, said in own.said:
@@ -87,7 +91,7 @@ class Places:
         return Place(trial, own.versions, True, numbers)
 
     def _trial(self, found: Registration) -> bytes:
-        """The trial that began with one of its names, or has its number; else a new one."""
+        """Return the id of the trial that matches by derived id or by number, or else the id for a new trial."""
         named = trials_of(self._owner, found)
         numbered = [trial for trial, own in self._trials.items() if own.has_number_of(found)]
         fits = (one for one in (*named, *numbered) if one in self._trials and self._trials[one].may_be(found))
@@ -95,13 +99,15 @@ class Places:
 
 
 def added(numbers: Sequence[str], found: Registration) -> list[str]:
-    """The numbers that a registration adds to those of its trial, as far as there is room."""
+    """Return a registration's numbers that its trial lacks, up to the limit per trial."""
     return [one for one in found.numbers if one not in numbers][: contract.NUMBERS_MAX - len(numbers)]
 
 
 def trials_of(owner: bytes, found: Registration) -> list[bytes]:
-    """The ids that a trial of an institution has by its first number, by the institution's own, and by its title (16
-    bytes each). A new one gets the first of them."""
+    """Derive candidate trial ids from the first registry number, the sponsor's number and the title.
+
+    A new trial uses the first of them.
+    """
     own = found.protocol_section.identification_module.org_study_id_info.id
     names = [one for one in (*found.numbers[:1], own, found.title) if one] or [""]
     return [contract.trial_id(owner, _TRIAL.digest(owner, one.encode())) for one in names]
@@ -110,7 +116,7 @@ def trials_of(owner: bytes, found: Registration) -> list[bytes]:
 async def places(
     source: Source, owner: bytes, registrations: Sequence[Registration], trial: bytes | None = None
 ) -> Places:
-    """What is known of the trials that these may belong to."""
+    """Load the institution's trials that these registrations may belong to."""
     numbers = list(dict.fromkeys(number for one in registrations for number in one.numbers))
     listed = await entries(source, contract.NUMBERS, [(contract.number_key(one),) for one in numbers])
     candidates = dict.fromkeys(

@@ -1,7 +1,8 @@
-"""How an institution publishes what its trials name: documents of its own, numbered through.
+"""Publish the documents that an institution's trials refer to.
 
-All papers of a kind stand under one name, `register.protocol` say: an institution has some hundred names for ever, and
-may have more trials than that. What is published goes in one transaction with what names it, where it fits.
+All documents of one type are versions of one name, such as `register.protocol`, because an institution has only a
+few hundred names and may have more trials. If it fits, a document is published in the same transaction as the
+version that refers to it.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from consilium.contracts.api import DOCUMENT_BYTES_MAX, MediaType, Publish, Supp
 from consilium.ledger.api import Operation, Refused, StateReader
 
 TOGETHER_BYTES_MAX: Final = 80_000
-"""Of documents in one transaction: then its weight fits too."""
+"""The maximum size of the documents in one transaction, which keeps it within the weight limit."""
 
 
 class Desk:
-    """Where documents get their numbers. One is for one call: others may publish meanwhile."""
+    """Allocates document version numbers. Use a new instance for each call, because others may publish meanwhile."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -30,8 +31,11 @@ class Desk:
     async def publish(
         self, content: bytes, paper: Paper, media_type: MediaType
     ) -> tuple[bytes, list[Operation]]:
-        """The digest of a document that is yet to be published, and the operations that do it, the last of which makes
-        it one. Raises Refused `documents.bad_size`."""
+        """Return a new document's digest and the operations that upload and then publish it.
+
+        Raises:
+            Refused: `documents.bad_size`.
+        """
         if not 0 < len(content) <= DOCUMENT_BYTES_MAX:
             raise Refused("documents.bad_size", f"{len(content)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
         name, publisher = f"register.{paper}", self._session.identity
@@ -48,8 +52,10 @@ class Desk:
 
 
 async def submit(session: Session, operations: Sequence[Operation]) -> Committed:
-    """Hand in documents and what names them. What is too long for one transaction goes before the rest, which takes
-    effect together."""
+    """Submit documents and the operations that refer to them.
+
+    Content that is too large for one transaction is uploaded first, and the rest then takes effect atomically.
+    """
     pieces = [one for one in operations if one.name == "documents.supply"]
     if sum(len(one.body) for one in pieces) <= TOGETHER_BYTES_MAX:
         return await session.submit(operations, certified=True)
@@ -59,6 +65,6 @@ async def submit(session: Session, operations: Sequence[Operation]) -> Committed
 
 
 def _newest(state: StateReader, publisher: bytes, name: str) -> int:
-    """The number of the newest document under a name, or 0."""
+    """Return the latest version number under a document name, or 0."""
     found = [one.document for one in documents.newest_of(state, publisher) if one.name == name]
     return documents.about(state, found[0]).version if found else 0

@@ -1,7 +1,7 @@
-"""Trials as they stand: what the ledger knows of them, and the documents that it names, from any node.
+"""Query trials, their versions and their documents from any node.
 
-Everything is asked for in a few rounds, however many trials there are. Documents are checked: they are what their
-digests stand for, whatever the node says.
+Reads are batched into a few round trips. Documents are verified against their digests, so the node need not be
+trusted for them.
 """
 
 from __future__ import annotations
@@ -23,24 +23,27 @@ from consilium.contracts.api import Document, Slot, documents
 from consilium.ledger.api import Refused, codec
 
 TRIALS_AT_ONCE: Final = 256
-"""So many are read together, with all their versions."""
+"""The number of trials that are read in one batch, with all their versions."""
 
 _DIGITS: Final = re.compile(r"[0-9A-Fa-f]{4,32}…?")
-"""Of an id, as people copy it from a table."""
+"""An id prefix as copied from a table."""
 _W = TypeVar("_W", bound=codec.Wire)
 
 
 class Source(Protocol):
-    """Whoever answers with certified state, many entries at a time: an `RpcClient`."""
+    """A source of certified state with batched reads, such as an `RpcClient`."""
 
     async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The values under these keys."""
+        """Return the values stored under these keys."""
 
 
 @dataclass(frozen=True, slots=True)
 class Said:
-    """A version as it stands. `registration` is None for other papers, and where it is closed; `document` is None
-    where it is closed, or was withdrawn."""
+    """One version of a trial with its approvals and content.
+
+    `registration` is None for other document types and unpublished versions. `document` is None if the version is
+    unpublished or withdrawn.
+    """
 
     number: int
     version: TrialVersion
@@ -50,18 +53,18 @@ class Said:
 
     @property
     def is_closed(self) -> bool:
-        """Whether nobody can read it yet."""
+        """Whether the version is only a commitment and has not been published."""
         return self.version.document is None
 
     @property
     def standing(self) -> list[Approval]:
-        """The approvals that were not taken back."""
+        """The approvals that have not been revoked."""
         return [one for one in self.approvals if one.revoked_ms is None]
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A trial with all its versions, in the order in which they were said."""
+    """A trial with all its versions, in the order in which they were recorded."""
 
     id: bytes
     trial: Trial
@@ -69,7 +72,7 @@ class Known:
 
     @property
     def heard(self) -> list[Heard]:
-        """The registrations that can be read, by the day that they are of."""
+        """The readable registrations, sorted by their own dates."""
         found = [
             Heard(one.number, one.version.said_ms, one.registration)
             for one in self.versions
@@ -79,25 +82,27 @@ class Known:
 
     @property
     def current(self) -> Registration | None:
-        """What it says now."""
+        """The current registration, or None if none is readable."""
         heard = self.heard
         return heard[-1].registration if heard else None
 
     @property
     def facts(self) -> Facts | None:
-        """What its versions say together; None while nobody can read one."""
+        """The facts derived from the trial's registrations, or None if none is readable."""
         heard = self.heard
         return facts.facts(heard) if heard else None
 
     def said(self, number: int) -> Said:
-        """Raises Refused `register.unknown`."""
+        """Return the version with this number. Raises `register.unknown` if there is none."""
         if not 1 <= number <= len(self.versions):
-            raise contract.UNKNOWN(f"{self.id.hex()} has {len(self.versions)} versions, and no {number}")
+            raise contract.UNKNOWN(
+                f"{self.id.hex()} has {len(self.versions)} versions, so there is no version {number}"
+            )
         return self.versions[number - 1]
 
 
 async def look(source: Source, trials: Sequence[bytes]) -> list[Known]:
-    """These trials, in their order. Raises Refused `register.unknown`."""
+    """Load these trials, in the given order. Raises `register.unknown` if one does not exist."""
     found: list[Known] = []
     for start in range(0, len(trials), TRIALS_AT_ONCE):
         found += await _together(source, trials[start : start + TRIALS_AT_ONCE])
@@ -105,8 +110,10 @@ async def look(source: Source, trials: Sequence[bytes]) -> list[Known]:
 
 
 async def find(source: Source, text: str) -> list[Known]:
-    """The trials under a registry's number; else those whose id begins with these digits, at least four; else those in
-    whose current registration each word stands: in title, sponsor, condition, treatment or number."""
+    """Find trials by registry number, by an id prefix of at least four digits, or else by words.
+
+    Every word must occur in the current registration's title, sponsor, conditions, interventions or numbers.
+    """
     number = number_of(text)
     if number is not None:
         return await look(source, await under(source, number))
@@ -120,7 +127,7 @@ async def find(source: Source, text: str) -> list[Known]:
 
 
 async def read(source: Source, said: Said) -> bytes:
-    """The very file that a version is. Raises Refused `register.unread`, `documents.withdrawn`."""
+    """Return a version's file content. Raises `register.unread` or `documents.withdrawn`."""
     if said.version.document is None:
         raise UNREAD(f"version {said.number}")
     if said.document is None:
@@ -130,20 +137,20 @@ async def read(source: Source, said: Said) -> bytes:
 
 
 async def under(source: Source, number: str) -> list[bytes]:
-    """The trials under a number."""
+    """Return the ids of the trials under a registry number."""
     (known,) = await entries(source, contract.NUMBERS, [(contract.number_key(number),)])
     return [] if known is None else [one.trial for one in known.trials]
 
 
 async def all_trials(source: Source) -> list[bytes]:
-    """Every trial, in the order in which they were entered."""
+    """Return the ids of all trials, in registration order."""
     (last,) = await entries(source, contract.LAST, [()])
     pages = [(place_of(page),) for page in range(0 if last is None else last.page + 1)]
     return [one for page in await entries(source, contract.PAGES, pages) if page for one in page.trials]
 
 
 def registration_of(content: bytes) -> Registration | None:
-    """None where somebody published something else as a registration: it is a version all the same."""
+    """Parse a published registration, or return None if the content is invalid. It still counts as a version."""
     try:
         (found,) = readers.read([content])
     except (Refused, ValueError):
@@ -168,7 +175,7 @@ def _speaks_of(known: Known, words: Iterable[str]) -> bool:
     return all(word in text for word in words)
 
 
-# --- reading in rounds ------------------------------------------------------------------------------------------------
+# --- batched reads ----------------------------------------------------------------------------------------------------
 
 
 async def _together(source: Source, trials: Sequence[bytes]) -> list[Known]:
@@ -189,7 +196,7 @@ async def _together(source: Source, trials: Sequence[bytes]) -> list[Known]:
     def said(trial: bytes, number: int) -> Said:
         place = trial, place_of(number)
         version, approved = versions[place], approvals[place]
-        if version is None:  # the node answered of two heights
+        if version is None:  # the node answered from two different heights
             raise Refused("rpc.behind", f"version {number} of {trial.hex()}")
         digest = version.document or b""
         registration = registration_of(contents[digest]) if digest in contents else None
@@ -205,14 +212,14 @@ async def _together(source: Source, trials: Sequence[bytes]) -> list[Known]:
 
 
 async def _documents(source: Source, digests: Sequence[bytes]) -> dict[bytes, Document]:
-    """Those of these documents that are served."""
+    """Return those of the documents that exist and are not withdrawn."""
     found = await entries(source, documents.DOCUMENTS, [(one,) for one in digests])
     pairs = zip(digests, found, strict=True)
     return {digest: one for digest, one in pairs if one is not None and one.withdrawn_ms is None}
 
 
 async def contents_of(source: Source, named: Mapping[bytes, Document]) -> dict[bytes, bytes]:
-    """The bytes of documents. Raises Refused `documents.other_bytes`."""
+    """Fetch documents' contents and verify their digests. Raises `documents.other_bytes` on a mismatch."""
     places = [
         (digest, place)
         for digest, one in named.items()
@@ -230,7 +237,7 @@ async def contents_of(source: Source, named: Mapping[bytes, Document]) -> dict[b
 
 
 async def entries(source: Source, slot: Slot[_W], places: Sequence[tuple[bytes, ...]]) -> list[_W | None]:
-    """Raises Refused `codec.newer_version` where only newer rules of the network know their form."""
+    """Read and decode state entries. Raises `codec.newer_version` if they need a newer protocol version."""
     found = await source.states([slot.key(*one) for one in places]) if places else []
     try:
         return [None if one is None else slot.decode(one) for one in found]

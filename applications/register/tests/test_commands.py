@@ -91,8 +91,8 @@ def test_a_journalist_looks_a_trial_up() -> None:
     shown = told.says("show", "https://clinicaltrials.gov/study/nct99000001")
     for sentence in (
         "registered on 2022-01-10, 50 days before the start (2022-03-01).",
-        "Version 2 changed the primary outcome while recruiting, on 2022-06-01 by its registry's word, "
-        f"and said here on {dates.day_of(START_MS)}: was: Pain on a 0-10 scale [12 weeks]",
+        "Version 2 changed the primary outcome while recruiting, on 2022-06-01 according to its registry, "
+        f"and was recorded here on {dates.day_of(START_MS)}: was: Pain on a 0-10 scale [12 weeks]",
         "from 2022-01-05",
         "not open yet",
     ):
@@ -112,7 +112,7 @@ def test_what_a_sponsor_writes_begins_no_line_of_its_own() -> None:
     shown = str(words.shown([Known(bytes(16), contract.Trial(bytes(16), [], 1, SAID_MS), (said,))]).shown)
     assert "published the protocol - It was" in shown
     assert "\x1b" not in shown
-    with pytest.raises(Refused, match="is no date"):
+    with pytest.raises(Refused, match="is not a date"):
         made(start=f"2022-03-01T{forged}")
 
 
@@ -134,7 +134,7 @@ def test_finding_and_comparing() -> None:
     (step,) = told.run("compare", told.trial[:6])["steps"]
     assert {one["what"] for one in step["changes"]} >= {"status"}
     assert told.run("compare", NUMBER, "--from", "2", "--to", "1")["steps"][0]["version"] == 1
-    assert "no registration" in refused(told, "register.unknown", "compare", NUMBER, "--to", "3")
+    assert "not a readable registration" in refused(told, "register.unknown", "compare", NUMBER, "--to", "3")
     refused(told, "register.unknown", "show", "NCT00000000")
 
 

@@ -157,10 +157,10 @@ def test_a_page_and_a_history_have_several() -> None:
 @pytest.mark.parametrize(
     ("said", "told"),
     [
-        ({"start": "2022-02-30"}, "startDateStruct.date: '2022-02-30' is no date"),
-        ({"registered": "10/01/2022"}, "studyFirstSubmitDate: '10/01/2022' is no date"),
+        ({"start": "2022-02-30"}, "startDateStruct.date: '2022-02-30' is not a date"),
+        ({"registered": "10/01/2022"}, "studyFirstSubmitDate: '10/01/2022' is not a date"),
         ({"completion": "22-03"}, "primaryCompletionDateStruct.date"),
-        ({"status": "PAUSED"}, "overallStatus: 'PAUSED' is none of"),
+        ({"status": "PAUSED"}, "overallStatus: 'PAUSED' is not one of"),
         (
             {"people": "many"},
             "Expected `int | null`, got `str` - at `protocolSection.designModule.enrollmentInfo.count`",

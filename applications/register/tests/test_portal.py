@@ -46,4 +46,4 @@ async def test_a_journalist_checks_a_trial(consilium_cluster: Any, visitor: Visi
     await visitor.look("trials")
     await page.get_by_label("The trial's number").fill("NCT00000000")
     await page.get_by_role("button", name="Look").click()
-    await page.get_by_text("There is no such trial").wait_for()
+    await page.get_by_text("The trial or the version does not exist").wait_for()

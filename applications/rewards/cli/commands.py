@@ -1,4 +1,4 @@
-"""`consilium rewards`: a fund sets up a programme, clinics admit people, and people earn from home."""
+"""The `consilium rewards` commands: a fund opens a programme, clinics admit members, and members claim rewards."""
 
 from __future__ import annotations
 
@@ -44,37 +44,40 @@ FOLDER = "rewards"
 
 app = group()
 
-ProgrammeArgument = Annotated[str, argument("PROGRAMME", "Its name, or its id.")]
+ProgrammeArgument = Annotated[str, argument("PROGRAMME", "The programme's name or id.")]
 Of = Annotated[
     bytes | None,
     option(
-        "--of WHO", "Whose programme it is.", parser=identity_id, show_default="whoever has one of this name"
+        "--of WHO",
+        "The institution that owns the programme.",
+        parser=identity_id,
+        show_default="any owner with a programme of this name",
     ),
 ]
 MemberArgument = Annotated[
     Member,
-    argument("MEMBER", "Your own code, MEMBER-…, or a file in which it stands.", parser=parsers.member),
+    argument("MEMBER", "Your secret code, MEMBER-…, or a file that contains it.", parser=parsers.member),
 ]
 Print = Annotated[
     Path | None,
-    option("--print FILE", "Write what there is to hand out, as a page for browsers.", parser=free_path),
+    option("--print FILE", "Write the codes to hand out as a printable web page.", parser=free_path),
 ]
 
 
-# --- anybody --------------------------------------------------------------------------------------------------------
+# --- public -----------------------------------------------------------------------------------------------------------
 
 
 @app.command("list", epilog=example("consilium rewards list --node demo/node-0"))
 @unsigned
 async def list_(session: Session) -> Answer:
-    """List the programmes that reward something, and what they have left."""
+    """List the reward programmes and their remaining budgets."""
     return output.programmes(await client.programmes(session))
 
 
 @app.command("show", epilog=example("consilium rewards show 'Kept appointments' --node demo/node-0"))
 @unsigned
 async def show(session: Session, programme: ProgrammeArgument, of: Of = None) -> Answer:
-    """Show what a programme rewards, how often, who admits people, and where they spend it."""
+    """Show a programme's rewards and limits, who admits members, and where vouchers can be spent."""
     return output.programme(await parsers.programme(session, programme, of), await session.tip_ms())
 
 
@@ -91,20 +94,22 @@ async def show(session: Session, programme: ProgrammeArgument, of: Of = None) ->
 @signed(by=anybody)
 async def open_(
     session: Session,
-    name: Annotated[str, argument("NAME", "What everybody calls it.")],
+    name: Annotated[str, argument("NAME", "The programme's public name.")],
     rewards: Annotated[
         list[Reward],
         option(
             "--for KIND=AMOUNT",
-            "So much for what was seen: rewards.kept=5, or at most 20 times a year, rewards.kept=5x20.",
+            "The reward for an activity: rewards.kept=5, or rewards.kept=5x20 for at most 20 times a year.",
             parser=parsers.reward,
         ),
     ],
-    year_max: Annotated[str, option("--year-max AMOUNT", "So much a year for one person.")],
+    year_max: Annotated[str, option("--year-max AMOUNT", "The maximum that one member can earn in a year.")],
     seen_by: Annotated[
         list[bytes],
         option(
-            "--seen-by WHO", "Whose word counts, as a clinic's; give it again for each.", parser=identity_id
+            "--seen-by WHO",
+            "An institution that may confirm activities, such as a clinic. Repeatable.",
+            parser=identity_id,
         ),
     ],
     until: options.Until,
@@ -112,7 +117,7 @@ async def open_(
         list[bytes] | None,
         option(
             "--at WHO",
-            "Who takes the vouchers; needed when it begins; give it again for each.",
+            "A place that accepts the vouchers. Required for a new programme. Repeatable.",
             parser=identity_id,
         ),
     ] = None,
@@ -120,27 +125,35 @@ async def open_(
         list[bytes] | None,
         option(
             "--admitted-by WHO",
-            "Who admits people, if not all with --seen-by; give it again for each.",
+            "An institution that may admit members. Defaults to those in --seen-by. Repeatable.",
             parser=identity_id,
         ),
     ] = None,
     again: Annotated[
-        int, option("--again TIME", "The same again after so long.", parser=duration, show_default="at once")
+        int,
+        option(
+            "--again TIME",
+            "The minimum time between two rewards of the same kind.",
+            parser=duration,
+            show_default="no minimum",
+        ),
     ] = 0,
-    lifetime: Annotated[int, option("--lifetime TIME", "So long a voucher lasts.", parser=duration)] = "90d",  # type: ignore[assignment]
+    lifetime: Annotated[
+        int, option("--lifetime TIME", "How long a voucher is valid.", parser=duration)
+    ] = "90d",  # type: ignore[assignment]
     number: Annotated[
         str | None,
         option(
             "--number KIND",
-            "Ask for an official number, so that nobody has two memberships: us-ssn, gb-nhs.",
+            "Require a national identifier, to prevent duplicate memberships: us-ssn, gb-nhs.",
             parser=parsers.scheme,
         ),
     ] = None,
 ) -> Answer:
-    """Open a programme of your institution, or give one other rules from now on.
+    """Open a reward programme for your institution, or change its rules from now on.
 
-    With `--at` its money is for people who earn it: you cannot take it back before its end. Then pay into it:
-    `consilium accounts transfer AMOUNT --to YOURSELF --programme NAME`.
+    With `--at`, its money is reserved for members and you cannot withdraw it before the programme ends. Fund it
+    with `consilium accounts transfer AMOUNT --to YOURSELF --programme NAME`.
     """
     called = await parsers.own_name(session, parsers.programme_name(name))
     parsers.require_made(rewards)
@@ -167,7 +180,7 @@ async def open_(
 @app.command("clear", epilog=example("consilium rewards clear 'Kept appointments' --node demo/node-0"))
 @signed(by=anybody)
 async def clear(session: Session, programme: ProgrammeArgument, of: Of = None) -> Answer:
-    """Let go of who the members of a programme were that has ended. Nodes keep no list of them any more."""
+    """Delete the membership list of a programme that has ended from the nodes' state."""
     found = await parsers.programme(session, programme, of)
     members = await client.members(session, found.id)
     for start in range(0, len(members), contract.CLEARED_MAX):
@@ -199,9 +212,9 @@ async def admit(
         bytes | None,
         argument(
             "CARD",
-            "What the person shows, JOIN-…, or a file with it.",
+            "The person's card code, JOIN-…, or a file that contains it.",
             parser=parsers.card,
-            show_default="a new code is made, to hand out",
+            show_default="create a new code to hand out",
         ),
     ] = None,
     of: Of = None,
@@ -209,7 +222,7 @@ async def admit(
         OfficialNumber | None,
         option(
             "--number FILE|-",
-            "Their official number, where the programme asks for one: a file, or - to type it.",
+            "Their national identifier, if the programme requires one: a file, or - to type it.",
             parser=parsers.number,
         ),
     ] = None,
@@ -217,20 +230,20 @@ async def admit(
         list[str] | None,
         option(
             "--institution DIR|URL",
-            "The node of another institution that makes the mark of the number; give it again for each.",
+            "The node of another institution that helps to compute the identifier's keyed hash. Repeatable.",
             callback=parsers.nodes,
             show_default="all, through --node",
         ),
     ] = None,
     instead: Annotated[
-        bool, option("--instead", "They have lost their code: this one takes its place.")
+        bool, option("--instead", "Replace the membership of a person who has lost their code.")
     ] = False,
     print_to: Print = None,
 ) -> Answer:
-    """Admit somebody to a programme: from then on they earn.
+    """Admit a person to a programme so that they can earn rewards.
 
-    Whoever shows a card has made a code of their own (`join`). For others one is made here: hand it out, and keep no
-    copy. No institution learns the number, and nobody is admitted twice with it.
+    A person who shows a card has created their own code with `join`. Otherwise a code is created here: hand it over
+    and keep no copy. No other institution learns the national identifier, and it cannot be admitted twice.
     """
     found = await parsers.programme(session, programme, of)
     made = None if card is not None else codes.new_member()
@@ -263,12 +276,14 @@ async def confirm(
     session: Session,
     chosen: Node,
     report: Report,
-    count: Annotated[int, option("--count N", "For so many people.", min=1, max=client.CONFIRMED_MAX)] = 1,
+    count: Annotated[
+        int, option("--count N", "The number of codes to create.", min=1, max=client.CONFIRMED_MAX)
+    ] = 1,
     print_to: Print = None,
 ) -> Answer:
-    """Make codes for people who came to your desk. Whoever gets one earns by it, once.
+    """Create attendance codes for people who kept an appointment. Each code earns one reward.
 
-    Make them at the end of the day for all together: everybody sees which were made at once.
+    Create them in one batch at the end of the day, because the ledger shows which codes were created together.
     """
     fresh = [codes.new_kept() for _ in range(count)]
 
@@ -290,25 +305,26 @@ async def _once(
     perform: Callable[[Keep], Awaitable[Committed]],
     beside: Sequence[str],
 ) -> Once:
-    """Do it, unless the same was done and nobody was told: then the first codes are shown."""
+    """Run an operation idempotently. If an earlier run committed it but showed no result, return that run's codes."""
     retyped = Retyped((folder_of(chosen) or Path()) / FOLDER, report.when_told)
     return await retyped.once(session, json.dumps(said), perform, beside, however_late=bool(beside))
 
 
-# --- at home --------------------------------------------------------------------------------------------------------
+# --- members ----------------------------------------------------------------------------------------------------------
 
 
 @app.command("join", epilog=example("consilium rewards join --out my.member --card my.card"))
 @reported
 def join(
-    out: Annotated[Path | None, variant(options.OutFile, "Keep your code in a file.")] = None,
+    out: Annotated[Path | None, variant(options.OutFile, "Save your secret code to this file.")] = None,
     card: Annotated[
-        Path | None, option("--card FILE", "Write the card to show, too.", parser=free_path)
+        Path | None,
+        option("--card FILE", "Also save the card that you show to be admitted.", parser=free_path),
     ] = None,
 ) -> Answer:
-    """Make a code of your own, with which you earn in one programme, and a card to show where you are admitted.
+    """Create your secret member code for one programme, and a card to show when you are admitted.
 
-    Nobody else ever has the code. Make another one for each programme: so nobody sees that you are in both.
+    Only you ever have the code. Create a separate one for each programme so that your memberships cannot be linked.
     """
     made = codes.new_member()
     if out is not None:
@@ -333,7 +349,7 @@ async def earn(
         SigningKey,
         argument(
             "CODE|FILE",
-            "What you earn by: the code of an appointment or a visit, a certificate's file.",
+            "Your proof of the activity: an appointment or visit code, or a certificate file.",
             parser=parsers.thing,
         ),
     ],
@@ -341,15 +357,15 @@ async def earn(
         bytes | None,
         option(
             "--by WHO",
-            "Which institution hands it in.",
+            "The institution that submits the claim for you.",
             parser=identity_id,
-            show_default="the one whose node it is",
+            show_default="the node's institution",
         ),
     ] = None,
 ) -> Answer:
-    """Earn something from home. You get a voucher: a code that is money where the programme says.
+    """Claim a reward. You receive a voucher code that you can spend at the programme's approved places.
 
-    Where the line breaks off, type it again: it is the same voucher.
+    If the connection fails, run the command again to get the same voucher.
     """
     reward = await client.earn(session, member, thing, carrier=carrier)
     return output.reward(reward)
@@ -358,7 +374,7 @@ async def earn(
 @app.command("mine", epilog=example("consilium rewards mine my.member --node demo/node-1"))
 @unsigned
 async def mine(session: Session, member: MemberArgument) -> Answer:
-    """Show what you earned, with all vouchers: they follow from your code, so you need to keep nothing else."""
+    """Show your rewards and vouchers. Your member code is all that you need to recover them."""
     known = await client.membership(session, member.id)
     there = await client.programme(session, known.programme)
     if there is None:

@@ -1,4 +1,4 @@
-"""What commands of rewards say, to people and to programs."""
+"""Text and JSON output of the `consilium rewards` commands."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from consilium.contracts.api import DAY_MS
 from consilium.formats import money
 
 PICTURES_MAX: Final = 2
-"""So many codes are shown as pictures; more are too long for a screen."""
+"""The maximum number of codes that are shown as QR codes. More would not fit on a screen."""
 
 
 def written(units: int, budget: Budget | None) -> str:
-    """A sum of a programme: `5.00 USD`."""
+    """Format an amount in a programme's currency, such as `5.00 USD`."""
     return str(units) if budget is None else f"{money.written(units, budget.currency.digits)} {budget.code}"
 
 
 def programmes(found: Sequence[Found]) -> Answer:
-    """All that run."""
+    """Format a table of the active programmes."""
     rows = [
         (
             one.rules.name,
@@ -39,14 +39,14 @@ def programmes(found: Sequence[Found]) -> Answer:
         for one in found
     ]
     if not found:
-        return Answer([], "Nobody rewards anything yet.")
+        return Answer([], "There are no reward programmes yet.")
     return Answer(
         [value(one) for one in found], table("Rewards", ("name", "of", "what", "left", "until"), rows)
     )
 
 
 def value(one: Found) -> dict[str, Any]:
-    """A programme for programs."""
+    """Return a programme as a JSON object."""
     rules, budget = one.rules, one.budget
     digits = 0 if budget is None else budget.currency.digits
     return {
@@ -74,7 +74,7 @@ def value(one: Found) -> dict[str, Any]:
 
 
 def programme(one: Found, time_ms: int) -> Answer:
-    """All of its rules, in sentences."""
+    """Describe a programme's rules in sentences."""
     rules, budget = one.rules, one.budget
     lines = [f"{rules.name}, of {rules.owner.hex()}", ""]
     for kind in rules.kinds:
@@ -85,12 +85,12 @@ def programme(one: Found, time_ms: int) -> Answer:
         lines.append(f"{written(kind.amount, budget)} for {kind.fact}{often or pause}")
     lines += [
         f"At most {written(rules.year_max, budget)} a year for each member.",
-        f"It counts what these have seen: {_named(rules.seers)}",
-        f"These admit people: {_named(rules.admitters)}",
-        f"Asked for: {rules.scheme or 'no official number'}",
+        f"Activities are confirmed by: {_named(rules.seers)}",
+        f"Members are admitted by: {_named(rules.admitters)}",
+        f"Identifier required: {rules.scheme or 'none'}",
     ]
     if budget is None:
-        lines.append("It has no money for people: open it again with --at.")
+        lines.append("It has no budget reserved for members: open it again with --at.")
     else:
         lines.append(f"Spent at: {_named(budget.places)}, within {budget.lifetime_ms / DAY_MS:g} days")
         lines.append(f"Left: {written(budget.left, budget)}")
@@ -100,19 +100,20 @@ def programme(one: Found, time_ms: int) -> Answer:
 
 
 def member(one: Member) -> Answer:
-    """A new member's codes: one to keep, one to show."""
+    """Format a new member's secret code and the card that they show to be admitted."""
     parts: list[RenderableType] = [
-        f"Keep this code, and show it to nobody: who has it has what you earn.\n\n  {one.code}\n",
-        f"Show this one where you are admitted:\n\n  {one.card}\n",
+        f"Keep this code secret. Anyone who has it can spend your rewards.\n\n  {one.code}\n",
+        f"Show this code when you join the programme:\n\n  {one.card}\n",
         qr.shown(codes.link(one.card)),
     ]
     return Answer({"member": one.code, "card": one.card}, Group(*parts))
 
 
 def handed(one: Member, programme: str) -> Answer:
-    """A code that was made for somebody who had none."""
+    """Format a member code that the clinic created for a person without one."""
     parts: list[RenderableType] = [
-        f"Admitted to {programme}. Hand this code out, and keep no copy: who has it has what they earn.\n",
+        f"Admitted to {programme}. Hand this code over and keep no copy: anyone who has it can spend their "
+        "rewards.\n",
         qr.shown(codes.link(one.code)),
         one.code,
     ]
@@ -120,17 +121,17 @@ def handed(one: Member, programme: str) -> Answer:
 
 
 def kept(found: Sequence[str]) -> Answer:
-    """Codes for people who came."""
+    """Format attendance codes to hand out."""
     parts: list[RenderableType] = []
     for one in found[:PICTURES_MAX] if len(found) <= PICTURES_MAX else ():
         parts.append(qr.shown(codes.link(one)))
     parts += found
-    parts.append("Give one to each who came: whoever has it earns by it, once.")
+    parts.append("Give one code to each person who attended. Each code earns one reward.")
     return Answer({"codes": list(found)}, Group(*parts))
 
 
 def reward(one: NewReward) -> Answer:
-    """A voucher that somebody earned, as its code."""
+    """Format an earned voucher with its code."""
     budget = one.programme.budget
     digits = 0 if budget is None else budget.currency.digits
     answer = {
@@ -141,7 +142,7 @@ def reward(one: NewReward) -> Answer:
         "is_again": one.done is None,
         **({} if one.done is None else committed(one.done)),
     }
-    begun = "You had earned this" if one.done is None else "You earned"
+    begun = "You have already earned this" if one.done is None else "You earned"
     places = "" if budget is None else f"\nShow it at {naming.current().readable(_named(budget.places))}."
     return Answer(
         answer, Group(qr.shown(one.link), f"{begun}: {written(one.amount, budget)}\n\n  {one.code}\n{places}")
@@ -149,7 +150,7 @@ def reward(one: NewReward) -> Answer:
 
 
 def earned(found: Sequence[Reward], known: contract.Membership, there: Found) -> Answer:
-    """A member's vouchers, and how much more there can be this year."""
+    """Format a member's vouchers and their total for this year."""
     budget = there.budget
     digits = 0 if budget is None else budget.currency.digits
     rows = [
@@ -186,7 +187,7 @@ def earned(found: Sequence[Reward], known: contract.Membership, there: Found) ->
 
 
 def _day(time_ms: int) -> str:
-    """The day in UTC: a voucher lasts to the end of one."""
+    """Return the UTC date of a time. Vouchers expire at the end of a UTC day."""
     return datetime.fromtimestamp(time_ms / 1000, UTC).date().isoformat()
 
 

@@ -1,4 +1,4 @@
-"""What people type about rewards: programmes by their names, what they reward, codes, and official numbers."""
+"""Parse the arguments of the `consilium rewards` commands: programmes, rewards, codes and national identifiers."""
 
 from __future__ import annotations
 
@@ -43,25 +43,25 @@ _KIND: Final = re.compile(
 _CODE: Final = r"\b{}\b[\s\-\u2010-\u2015._:]+(?:[0-9A-Za-z]{{4}}[\s\-\u2010-\u2015]{{0,3}}){{7}}"
 
 _FILE: Final = re.compile(r"[^#:]*[^#:.]\.[A-Za-z]\w{1,15}")
-"""A name of a file, and no code or link."""
+"""Matches a file name, as opposed to a code or link."""
 
 _T = TypeVar("_T")
 
 
 class Reward(NamedTuple):
-    """For a kind of fact so much, so often a year."""
+    """A reward as typed: the kind of fact, the amount, and the maximum number of times per year."""
 
     fact: str
     amount: str
     times: int
 
     def of(self, digits: int, again_ms: int) -> contract.Kind:
-        """In minor units of a currency. Raises Refused `money.*`."""
+        """Convert to the contract's form, with the amount in minor units. Raises `money.*` errors."""
         return contract.Kind(self.fact, units(self.amount, digits), self.times, again_ms)
 
 
 def reward(text: str) -> Reward:
-    """`visit.attended=5` or `visit.attended=5x20`. Raises Refused `cli.bad_value`."""
+    """Parse `visit.attended=5` or `visit.attended=5x20`. Raises `cli.bad_value` if it is invalid."""
     found = _KIND.fullmatch(text)
     times = int(found[3] or contract.TIMES_MAX) if found else 0
     if found is None or not 0 < times <= contract.TIMES_MAX:
@@ -73,25 +73,28 @@ def reward(text: str) -> Reward:
 
 
 def require_made(kinds: Sequence[Reward]) -> None:
-    """That people can earn by these facts: the money of a programme for others would be locked for nobody. Raises
-    Refused `cli.bad_value`."""
+    """Raise `cli.bad_value` if no application produces one of these facts, which would lock money that cannot be
+    earned.
+    """
     offered: Iterator[EarnedBy] = plugins.all_offered("earned_by")
     known = sorted([contract.KEPT.name, *(fact for facts in offered for fact in facts())])
     for one in kinds:
         if one.fact not in known:
             told = ", ".join(get_close_matches(one.fact, known, cutoff=0.8) or known)
-            raise Refused("cli.bad_value", f"nobody can earn by {one.fact!r}; there is {told}")
+            raise Refused(
+                "cli.bad_value", f"{one.fact!r} is not an activity that can be rewarded; choose from {told}"
+            )
 
 
 def require_within(kinds: Sequence[contract.Kind], year_max: int) -> None:
-    """That each reward fits into a year's most: else nobody ever gets it. Raises Refused `cli.bad_value`."""
+    """Raise `cli.bad_value` if a reward exceeds the yearly maximum, because it could never be paid."""
     for one in kinds:
         if one.amount > year_max:
             raise Refused("cli.bad_value", f"the reward for {one.fact} is more than --year-max")
 
 
 def currency_of(sums: Sequence[str]) -> str | None:
-    """The currency that stands beside sums; None where none does. Raises Refused `money.bad_currency`."""
+    """Return the currency code written with these amounts, or None. Raises `money.bad_currency` if they differ."""
     named = {code for one in sums if (code := money.with_currency(one)[1]) is not None}
     if len(named) > 1:
         raise Refused(
@@ -101,7 +104,7 @@ def currency_of(sums: Sequence[str]) -> str | None:
 
 
 def units(text: str, digits: int) -> int:
-    """A sum in minor units, however it is written. Raises Refused `money.*`."""
+    """Parse a positive amount into minor units. Raises `money.*` errors."""
     found = money.minor_units(money.with_currency(text)[0], digits)
     if found <= 0:
         raise Refused("money.not_positive", text)
@@ -109,7 +112,7 @@ def units(text: str, digits: int) -> int:
 
 
 def programme_name(text: str) -> str:
-    """A name that everybody reads as it was typed. Raises Refused `cli.bad_value`."""
+    """Validate a programme name, which must display exactly as typed. Raises `cli.bad_value`."""
     name = " ".join(text.split())
     if not name or cleaned(name) != name:
         raise Refused(
@@ -119,15 +122,20 @@ def programme_name(text: str) -> str:
 
 
 async def own_name(session: Session, name: str) -> str:
-    """What the session's institution calls its programme that reads like this; else the name as it is. An id follows
-    from the exact letters, so another spelling would open a second programme."""
+    """Return the spelling of the institution's existing programme with a similar name, or else `name`.
+
+    The id is derived from the exact spelling, so a variant would open a second programme.
+    """
     own = [one.rules.name for one in await queries.programmes(session) if one.rules.owner == session.identity]
     return name if name in own else next((one for one in own if likeness(one) == likeness(name)), name)
 
 
 async def programme(session: Session, text: str, owner: bytes | None) -> Found:
-    """A programme by its id or name, however that is written. `owner` is whose it is, where two have one of this name.
-    Raises Refused `rewards.unknown`, `cli.ambiguous`."""
+    """Find a programme by id or loosely matched name. `owner` selects between programmes with the same name.
+
+    Raises:
+        Refused: `rewards.unknown` or `cli.ambiguous`.
+    """
     if re.fullmatch(r"[0-9a-f]{32}", text.strip().lower()):
         found = await queries.programme(session, bytes.fromhex(text.strip()))
         if found is not None:
@@ -138,7 +146,7 @@ async def programme(session: Session, text: str, owner: bytes | None) -> Found:
         for one in running
         if likeness(one.rules.name) == likeness(text) and owner in (None, one.rules.owner)
     ]
-    if len({one.rules.owner for one in alike}) == 1:  # `--of` cannot tell one owner's apart
+    if len({one.rules.owner for one in alike}) == 1:  # `--of` cannot distinguish programmes of the same owner
         return next((one for one in alike if one.rules.name == text), alike[0])
     if alike:
         told = " or ".join(one.rules.owner.hex() for one in alike[:3])
@@ -154,18 +162,23 @@ async def programme(session: Session, text: str, owner: bytes | None) -> Found:
 
 
 def member(text: str) -> Member:
-    """Somebody's own code, or a file in which it stands. Raises Refused `rewards.bad_code`."""
+    """Parse a member code, or a file that contains one. Raises `rewards.bad_code`."""
     return _typed_or_in_file(text, codes.MEMBER, codes.read_member)
 
 
 def card(text: str) -> bytes:
-    """What somebody shows who wants to be admitted, or a file in which it stands. Raises Refused `rewards.bad_code`."""
+    """Parse an applicant's card code, or a file that contains one. Raises `rewards.bad_code`."""
     return _typed_or_in_file(text, codes.JOIN, codes.read_card)
 
 
 def thing(text: str) -> SigningKey:
-    """What people earn by: a code of a desk, or what another application knows, as a code or a file, or the secret of
-    its key (64 hexadecimal digits). Raises Refused `rewards.nothing_to_earn_by`, `rewards.bad_code`."""
+    """Return the key that proves an activity.
+
+    The input is an attendance code, another application's code or file, or a key seed of 64 hexadecimal digits.
+
+    Raises:
+        Refused: `rewards.nothing_to_earn_by` or `rewards.bad_code`.
+    """
     readers: Iterator[EarningKey] = plugins.all_offered("earning_key")
     for read in readers:
         found = read(text)
@@ -189,21 +202,24 @@ def _typed_or_in_file(text: str, word: str, read: Callable[[str], _T]) -> _T:
     written = as_utf8(read_given(path, FILE_BYTES_MAX)).decode("utf-8", "replace")
     found = {" ".join(one.split()).upper() for one in re.findall(_CODE.format(word), written, re.IGNORECASE)}
     if len(found) != 1:
-        there = f"{len(found)} codes with {word} stand in it; type the one that you mean"
-        raise BAD_CODE(f"{path}: {there if found else f'no code that begins with {word} stands in it'}")
+        there = f"it contains {len(found)} {word} codes; type the one that you mean"
+        raise BAD_CODE(f"{path}: {there if found else f'it contains no code that begins with {word}'}")
     return read(found.pop())
 
 
-# --- official numbers -----------------------------------------------------------------------------------------------
+# --- national identifiers ---------------------------------------------------------------------------------------------
 
 
 def number(text: str) -> OfficialNumber:
-    """What stands in a file, or is typed where `-` is given: an argument could be read by others of this machine.
-    Raises Refused `patients.*`, `cli.*`."""
+    """Read a national identifier from a file, or from standard input for `-`.
+
+    It is never an argument, because other users of the machine could read that. Raises `patients.*` or `cli.*`
+    errors.
+    """
     if text != STANDARD_INPUT:
         written = as_utf8(read_given(Path(text), NUMBER_CHARS_MAX)).decode("utf-8", "replace")
     elif sys.stdin.isatty():
-        written = str(typer.prompt("Official number (us-ssn:…)", err=True))
+        written = str(typer.prompt("National identifier (us-ssn:…)", err=True))
     else:
         written = sys.stdin.read(NUMBER_CHARS_MAX)
     scheme, colon, digits = written.strip().partition(":")
@@ -213,14 +229,17 @@ def number(text: str) -> OfficialNumber:
 
 
 def nodes(context: typer.Context, named: list[str] | None) -> list[Node]:
-    """A `callback` of an option that names nodes, by folder or address. Raises Refused as `--node` does."""
+    """Resolve an option's node folders or URLs, as a Typer `callback`. Raises the same errors as `--node`."""
     return [] if context.resilient_parsing else [find_node(context, one) for one in named or ()]
 
 
 @asynccontextmanager
 async def institutions(session: Session, others: Sequence[Node]) -> AsyncIterator[list[patients.Member]]:
-    """Those that make marks of numbers together: the session's and the named ones, or all if none is named. Raises
-    Refused `rpc.*`, `patients.disabled`."""
+    """Connect to the institutions that jointly hash national identifiers: this one and those named, or else all.
+
+    Raises:
+        Refused: `rpc.*` or `patients.disabled`.
+    """
     if not others:
         yield await patients.all_members(session)
         return
@@ -233,8 +252,10 @@ async def institutions(session: Session, others: Sequence[Node]) -> AsyncIterato
 
 
 def scheme(text: str) -> str:
-    """A kind of official number, such as `us-ssn`. A programme keeps it for good, so a slip of the pen would shut
-    everybody out. Raises Refused `cli.bad_value`."""
+    """Validate an identifier scheme such as `us-ssn`. Raises `cli.bad_value`.
+
+    A programme's scheme is permanent, so a typing error would exclude every applicant.
+    """
     found = text.strip().lower()
     if found not in SCHEMES and not (re.match(r"[a-z]{2}-", found) and found[3:] in ANYWHERE):
         raise Refused(

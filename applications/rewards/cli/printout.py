@@ -1,4 +1,4 @@
-"""Codes on paper: for who was admitted at a desk, and for who came."""
+"""Write printable pages of member codes and attendance codes."""
 
 from __future__ import annotations
 
@@ -32,15 +32,18 @@ _SECTION: Final = """<section>
 
 
 def write_member(path: Path, member: Member, programme: str) -> None:
-    """A member's own code. Raises Refused `cli.unwritable`."""
-    about = "With this code you earn, and find what you earned. Keep it like cash, and show it to nobody."
+    """Write a page with a member's secret code. Raises `cli.unwritable`."""
+    about = "Use this code to claim and view your rewards. Look after it like cash, and do not share it."
     _write(path, programme, [(programme, about, member.code)])
 
 
 def write_kept(path: Path, found: Sequence[str], network: str) -> None:
-    """A code for each who came. Raises Refused `cli.unwritable`."""
-    about = f"Thank you for coming. Members of a rewards programme of the network {network} earn by this code, once."
-    _write(path, "You came", [("You came", about, code) for code in found])
+    """Write a page with one attendance code per person. Raises `cli.unwritable`."""
+    about = (
+        f"Thank you for coming. If you are in a rewards programme on the {network} network, you can use this "
+        "code once to claim a reward."
+    )
+    _write(path, "You attended", [("You attended", about, code) for code in found])
 
 
 def _write(path: Path, title: str, found: Sequence[tuple[str, str, str]]) -> None:

@@ -1,10 +1,10 @@
-"""Codes of rewards, as people keep, show and type them: a word, and seven groups of four letters and digits.
+"""The codes that people keep, show and type: a prefix word and seven groups of four letters and digits.
 
-    MEMBER-…    who somebody is in one programme: the secret with which they earn, and find what they earned
-    JOIN-…      the same person for who admits them: no secret
-    KEPT-…      that somebody came: whoever has it earns by it, once
+    MEMBER-…    a member's secret for one programme, used to claim and recover rewards
+    JOIN-…      the member's public id, shown to the admitting institution
+    KEPT-…      proof of one attendance, with which its holder can claim one reward
 
-Other applications have codes with words of their own, and none is read as another.
+Other applications use different prefixes, so one type of code is never mistaken for another.
 """
 
 from __future__ import annotations
@@ -31,26 +31,28 @@ _VOUCHER: Final = Tag("consilium/rewards/voucher/1")
 
 
 class Member:
-    """Somebody in one programme, by the sixteen secret bytes of their code."""
+    """A member of one programme, derived from the 16 secret bytes of their code."""
 
     def __init__(self, secret: bytes) -> None:
         self.secret: Final = secret
         self.signing: Final = SigningKey(_MEMBER.digest(secret))
         self.id: Final[bytes] = contract.member_of(self.signing.public)
-        """What the ledger calls them (16 bytes)."""
+        """The member's 16-byte id on the ledger."""
 
     @property
     def code(self) -> str:
-        """The secret, as people keep it."""
+        """The secret member code, MEMBER-…."""
         return _written(MEMBER, self.secret)
 
     @property
     def card(self) -> str:
-        """What they show to who admits them."""
+        """The public code that the member shows to be admitted, JOIN-…."""
         return _written(JOIN, self.id)
 
     def voucher_secret(self, about: bytes) -> bytes:
-        """Of the voucher that they earn by a thing (16 bytes). It follows from their code: so no voucher is lost."""
+        """Derive the 16-byte secret of the voucher for an activity, so that vouchers can be recovered from the member
+        code.
+        """
         return bytes(_VOUCHER.digest(self.secret, about)[:ID_BYTES])
 
     def __repr__(self) -> str:
@@ -58,32 +60,32 @@ class Member:
 
 
 def new_member() -> Member:
-    """Somebody whom nobody has admitted."""
+    """Generate a new member secret, which is not yet admitted to any programme."""
     return Member(random(secret_codes.SECRET_BYTES))
 
 
 def read_member(text: str) -> Member:
-    """Raises Refused `rewards.bad_code`."""
+    """Parse a MEMBER code. Raises `rewards.bad_code` if it is invalid."""
     return Member(_read(MEMBER, text))
 
 
 def read_card(text: str) -> bytes:
-    """Whom a card is of: a member's id. Raises Refused `rewards.bad_code`."""
+    """Parse a JOIN code into a member id. Raises `rewards.bad_code` if it is invalid."""
     return _read(JOIN, text)
 
 
 def new_kept() -> str:
-    """A code for somebody who came."""
+    """Generate a new attendance code."""
     return _written(KEPT, random(secret_codes.SECRET_BYTES))
 
 
 def read_kept(text: str) -> SigningKey:
-    """The key by which somebody earns. Raises Refused `rewards.bad_code`."""
+    """Derive the signing key of an attendance code. Raises `rewards.bad_code` if the code is invalid."""
     return SigningKey(_KEPT.digest(_read(KEPT, text)))
 
 
 def link(code: str) -> str:
-    """For a QR code."""
+    """Return a code as a link for a QR code."""
     return LINK + code
 
 
@@ -92,7 +94,7 @@ def _written(word: str, secret: bytes) -> str:
 
 
 def _read(word: str, text: str) -> bytes:
-    """What stands behind the word. It must be there: without it one code would pass for another."""
+    """Decode the bytes after a code's prefix. The prefix is required, so that code types cannot be confused."""
     said = re.split(r"[#/=]", text[: secret_codes.CODE_TEXT_CHARS_MAX + 1].strip())[-1].strip()
     found = re.match(r"([A-Za-z]+)[\s\-\u2010-\u2015\u2212._:]+", said)
     if found is None or found[1].upper() != word:

@@ -1,4 +1,4 @@
-"""Programmes of rewards, what their members earned, and by what somebody can earn. Every node has all of it."""
+"""Query reward programmes, memberships, earned rewards and claimable activities from any node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consilium.ledger.api import EVENT_BYTES_MAX, codec
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A programme, its id, and what it has left; None where it never had any money for people."""
+    """A programme with its id, rules and remaining budget. `budget` is None if no money was ever reserved."""
 
     id: bytes
     rules: contract.RewardRules
@@ -24,7 +24,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Reward:
-    """What a member earned: so many minor units, as a voucher. `left` is None where nothing is left of it."""
+    """An earned voucher and its amount in minor units. `left` is None if nothing remains on it."""
 
     code: str
     link: str
@@ -36,14 +36,14 @@ class Reward:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """That somebody can earn by a thing: for which kind of fact, and who has seen it."""
+    """A claimable activity: its reward rule and the institution that confirmed it."""
 
     kind: contract.Kind
     seer: bytes
 
 
 async def programmes(session: Session) -> list[Found]:
-    """All that run on this network, oldest first."""
+    """Return the active programmes, oldest first."""
     listed = await session.state(contract.LISTED)
     time_ms = await session.tip_ms()
     ids = [one.programme for one in (listed.listed if listed else ()) if time_ms < one.until_ms]
@@ -51,7 +51,7 @@ async def programmes(session: Session) -> list[Found]:
 
 
 async def programme(session: Session, identifier: bytes) -> Found | None:
-    """One of them, or one that has ended."""
+    """Return a programme, even if it has ended, or None if it does not exist."""
     rules = await session.state(contract.PROGRAMMES, identifier)
     if rules is None:
         return None
@@ -60,7 +60,7 @@ async def programme(session: Session, identifier: bytes) -> Found | None:
 
 
 async def membership(session: Session, member: bytes) -> contract.Membership:
-    """Somebody's, with what they earned this year. Raises Refused `rewards.no_member`."""
+    """Return a membership with this year's totals. Raises `rewards.no_member` if there is none."""
     known = await session.state(contract.MEMBERS, member)
     if known is None:
         raise contract.NO_MEMBER(member.hex())
@@ -68,7 +68,7 @@ async def membership(session: Session, member: bytes) -> contract.Membership:
 
 
 async def seen(session: Session, rules: contract.RewardRules, key: bytes) -> Seen | None:
-    """What the programme rewards a thing for, if it was seen and served nobody."""
+    """Return the reward that the programme pays for an activity's key, or None if it is unconfirmed or claimed."""
     asked = [(kind, seer) for kind in rules.kinds for seer in rules.seers]
     about, time_ms = about_key(key), await session.tip_ms()
     for start in range(0, len(asked), contract.PLACES_MAX):
@@ -81,7 +81,7 @@ async def seen(session: Session, rules: contract.RewardRules, key: bytes) -> See
 
 
 async def members(session: Session, programme: bytes) -> list[bytes]:
-    """Whom a programme has, as the ledger calls them, in the order in which they were admitted."""
+    """Return the ids of a programme's current members, in order of admission."""
     admitted = [item async for item in events_of(session.rpc, (contract.ADMITTED.name,), programme)]
     ids = list(dict.fromkeys(item.event.subjects[1] for item in admitted))
     found = zip(ids, await session.states(contract.MEMBERS, ids) if ids else (), strict=True)
@@ -89,7 +89,10 @@ async def members(session: Session, programme: bytes) -> list[bytes]:
 
 
 async def earned(session: Session, member: Member, thing: bytes | None = None) -> AsyncIterator[Reward]:
-    """All that somebody earned, oldest first, or by one thing. The vouchers follow from their code: none is lost."""
+    """Yield a member's rewards, oldest first, optionally for one activity.
+
+    Voucher codes are derived from the member code.
+    """
     make: MakeEarned = plugins.offered("earned")
     funds: FindFunds = plugins.offered("funds")
     async for item in events_of(session.rpc, (contract.PAID.name,), thing or member.id):
@@ -99,6 +102,7 @@ async def earned(session: Session, member: Member, thing: bytes | None = None) -
         _, programme, about = item.event.subjects
         secret = member.voucher_secret(about)
         voucher = make(secret, session.chain_id, programme, bytes(16), told.amount, 0)
-        if voucher.voucher == told.voucher:  # else it was made with another program, which has the code
+        # otherwise another client created the voucher, and only it has the code
+        if voucher.voucher == told.voucher:
             left = await funds(session, voucher.code)
             yield Reward(voucher.code, voucher.link, told.fact, told.amount, item.event.time_ms, left)

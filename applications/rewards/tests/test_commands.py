@@ -195,8 +195,8 @@ RULES = ("--year-max", "100", "--seen-by", SOUTH, "--at", SOUTH, "--until", "120
 @pytest.mark.parametrize(
     ("typed", "why"),
     [
-        (("--for", "visit.atended=5"), "there is visit.attended"),
-        (("--for", "visit.kept=5"), "nobody can earn by 'visit.kept'"),
+        (("--for", "visit.atended=5"), "choose from visit.attended"),
+        (("--for", "visit.kept=5"), "'visit.kept' is not an activity that can be rewarded"),
         (("--for", "rewards.kept=500"), "more than --year-max"),
         (("--for", "rewards.kept=5", "--number", "us-snn"), "us-ssn"),
     ],

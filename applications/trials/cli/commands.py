@@ -1,4 +1,4 @@
-"""`consilium trials`: the commands of each side are a module, which is imported once one of them is run."""
+"""The `consilium trials` command group. Each role's module is imported only when one of its commands runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What commands of trials say: facts, and none that judges."""
+"""Text and JSON output of the `consilium trials` commands. It states facts and makes no judgements."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from consilium.applications.trials.operations.safety import Safety
 def shown(
     known: Known, registered: Sequence[TrialRegistration], reactions: Mapping[bytes, Reaction], now_ms: int
 ) -> Answer:
-    """A trial at a time."""
+    """Format a trial's roles, progress and notable facts at `now_ms`."""
     trial, course = known.trial, known.course
     current = documents.in_force(course, now_ms)
     overdue = [who.hex() for who, one in reactions.items() if one.is_late(now_ms)]
@@ -62,7 +62,7 @@ def shown(
 
 
 def facts(known: Known, registered: Sequence[TrialRegistration], late: int) -> list[str]:
-    """What a reader of results should know."""
+    """List the facts that a reader of the results should know, such as late registration or changed outcomes."""
     course, found = known.course, []
     days = known.registered_after_days
     if days is not None and days > 0:
@@ -76,16 +76,18 @@ def facts(known: Known, registered: Sequence[TrialRegistration], late: int) -> l
                 f"Its primary outcomes were changed on {changed}, after {after.enrolled} participants."
             )
     if course.left:
-        found.append(f"{course.left} of {course.enrolled} participants left: they count among the enrolled.")
+        found.append(
+            f"{course.left} of {course.enrolled} participants withdrew. They are still counted as enrolled."
+        )
     if course.opened:
-        found.append(f"The blind was opened early for {course.opened} of {course.randomised}.")
+        found.append(f"{course.opened} of {course.randomised} participants were unblinded early.")
     if late:
         found.append(f"{late} serious reactions were reported late, or are overdue.")
     return found
 
 
 def people(known: Sequence[tuple[bytes, str, Participant]], course: Course) -> Answer:
-    """A site's participants, each with their id and name."""
+    """Format a site's participants with their names, ids and re-consent deadlines."""
     value, rows = [], []
     for who, name, one in known:
         due = [each.again_by_ms for each in course.forms if each.form > one.form and each.again_by_ms]
@@ -95,12 +97,12 @@ def people(known: Sequence[tuple[bytes, str, Participant]], course: Course) -> A
         rows.append(
             (*said.values(), "" if one.place is None else "yes", "" if by_ms is None else when(by_ms))
         )
-    columns = ("name", "id", "state", "form", "randomised", "signs again by")
+    columns = ("name", "id", "state", "form", "randomised", "re-consent by")
     return Answer(value, table(f"{len(rows)} participants", columns, rows))
 
 
 def safety(found: Safety, now_ms: int) -> Answer:
-    """Reactions and openings, with the texts that the reader may see."""
+    """Format serious adverse reactions and emergency unblindings, with the texts that the reader may see."""
     reactions, openings, rows = [], [], []
     for which, (one, text) in found.reactions.items():
         is_late = one.is_late(now_ms)
@@ -114,7 +116,7 @@ def safety(found: Safety, now_ms: int) -> Answer:
         rows.append(
             ("opening", who.hex(), when(opened.hour_ms), f"entered {when(opened.entered_ms)}", text or "")
         )
-    title = f"{len(reactions)} reactions, {len(openings)} openings"
+    title = f"{len(reactions)} reactions, {len(openings)} unblindings"
     return Answer(
         {"reactions": reactions, "openings": openings},
         table(title, ("what", "id", "when", "state", "text"), rows),
@@ -122,7 +124,7 @@ def safety(found: Safety, now_ms: int) -> Answer:
 
 
 def results(rows: Sequence[Row]) -> Answer:
-    """Values by arm."""
+    """Format summary statistics by treatment arm."""
     arms = sorted({arm for row in rows for arm in row.arms})
     value = [
         {"what": row.what, "arms": {letters([arm]): _plain(one) for arm, one in row.arms.items()}}
@@ -163,7 +165,7 @@ def _summary(one: Summary | None) -> str:
 
 
 def taken(found: Sequence[Taken]) -> Answer:
-    """What became of another system's values. It ends in an error where one was refused."""
+    """Format the result of a data import. The exit status is an error if any value was rejected."""
     refused = [(one.item, one.refusal) for one in found if one.refusal is not None]
     new = sum(one.entry is not None for one in found)
     value = {
@@ -174,7 +176,7 @@ def taken(found: Sequence[Taken]) -> Answer:
             for item, why in refused
         ],
     }
-    told = f"{new} values taken, {value['known']} known already, {len(refused)} refused"
+    told = f"{new} values imported, {value['known']} already recorded, {len(refused)} rejected"
     rows = [(item.subject, item.what, item.value, why.words) for item, why in refused]
-    shown = table(told, ("subject", "what", "value", "why not"), rows) if rows else told
+    shown = table(told, ("subject", "what", "value", "reason"), rows) if rows else told
     return Answer(value, shown, ExitStatus.REFUSED if refused else ExitStatus.OK)

@@ -1,4 +1,4 @@
-"""What people type at a trial: trials, participants by the names that their site gave them, books, official numbers."""
+"""Shared arguments of the `consilium trials` commands: trials, participants, site logs and national identifiers."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ from consilium.formats import OfficialNumber, as_utf8, official_number
 from consilium.ledger.api import Refused
 
 FOLDER: Final = "trials"
-"""Beside a node's own files."""
+"""The folder for site logs, within a node's folder."""
 NUMBER_BYTES_MAX: Final = 1_000
 
 TrialArgument = Annotated[bytes, argument("TRIAL", "The trial's id.", parser=identifier("a trial's id"))]
-PersonArgument = Annotated[str, argument("WHO", "A participant: as the site's book has them, or their id.")]
+PersonArgument = Annotated[str, argument("WHO", "A participant's name in the site's log, or their id.")]
 ParticipantArgument = Annotated[
     bytes, argument("ID", "A participant's id.", parser=identifier("a participant's id"))
 ]
-CodeArgument = Annotated[str, argument("CODE", "As it stands on your slip: TRIAL-….")]
+CodeArgument = Annotated[str, argument("CODE", "Your participant code, TRIAL-….")]
 BookOption = Annotated[
     Path | None,
     option(
         "--book FILE",
-        "The site's book, with its participants and data. Keep it like a chart.",
+        "The site's log of participants and trial data. Protect it like a medical record.",
         show_default="in the node's folder",
     ),
 ]
@@ -38,9 +38,9 @@ FormOption = Annotated[
     int | None,
     option(
         "--form N",
-        "The version that was read and signed: refused unless it is the one in force.",
+        "The consent form version that was read and signed. It must be the current one.",
         min=1,
-        show_default="the one in force",
+        show_default="the current version",
     ),
 ]
 Text = Annotated[Path, argument("FILE", "The file.")]
@@ -48,7 +48,7 @@ Reason = Annotated[str, option("--reason TEXT", "Why.")]
 
 
 def book_of(chosen: Node, trial: bytes, path: Path | None) -> Book:
-    """The book that a command means: one for each trial."""
+    """Return the site log at `path`, or else the trial's default log in the node's folder."""
     if path is None:
         folder = (folder_of(chosen) or Path()) / FOLDER
         private_folder(folder)
@@ -57,20 +57,23 @@ def book_of(chosen: Node, trial: bytes, path: Path | None) -> Book:
 
 
 def whose(book: Book, text: str) -> bytes:
-    """A participant's id, by their name in the book or the id itself. Raises Refused `trials.unknown`."""
+    """Resolve a participant's name or id to their id. Raises `trials.unknown` if there is no match."""
     known = book.person(text)
     if known is not None:
         return known.participant
     try:
         return identifier("a participant's id")(text)
     except Refused:
-        named = ", ".join(sorted(one.name for one in book.people.values())[:20]) or "nobody yet"
-        raise UNKNOWN(f"{text!r} is none of those in {book.path}: {named}") from None
+        named = ", ".join(sorted(one.name for one in book.people.values())[:20]) or "no participants yet"
+        raise UNKNOWN(f"{text!r} is not a participant in {book.path}: {named}") from None
 
 
 def number_in(path: Path) -> OfficialNumber:
-    """An official number, in a file: an argument could be read by others of this machine. Raises Refused
-    `patients.*`."""
+    """Read a national identifier from a file, because other users of the machine could read an argument.
+
+    Raises:
+        Refused: `patients.*`.
+    """
     text = as_utf8(read_given(path, NUMBER_BYTES_MAX)).decode("utf-8", "replace")
     scheme, _, written = text.strip().partition(":")
     return official_number(scheme, written)
@@ -80,7 +83,10 @@ def number_in(path: Path) -> OfficialNumber:
 async def tagging(
     session: Session, number: OfficialNumber | None, nodes: Sequence[Node]
 ) -> AsyncIterator[Tagger | None]:
-    """Tags of a number, made by the institutions of these nodes, or else by all, through the session's node."""
+    """Yield a function that computes a national identifier's OPRF tags, or None without an identifier.
+
+    The given nodes compute the tags, or else all institutions through the session's node.
+    """
     if number is None:
         yield None
         return

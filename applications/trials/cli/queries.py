@@ -1,4 +1,4 @@
-"""`consilium trials show`, `data`, `results`, `check`, `lots`; and from home `renew` and `leave`."""
+"""The `consilium trials` commands that read and verify a trial, and those that participants use from home."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ app = group()
 @app.command("show", epilog=example("consilium trials show 9f3e… --node demo/node-1"))
 @unsigned
 async def show(session: Session, trial: TrialArgument) -> Answer:
-    """Show a trial: who runs it, how far it is, and facts about it that anybody can check."""
+    """Show a trial's organisers, its progress and publicly verifiable facts about it."""
     known = await queries.look(session, trial)
     registered = await queries.registrations(session, trial)
     reactions = await queries.reactions(session, trial)
@@ -51,9 +51,9 @@ async def data(
     session: Session,
     trial: TrialArgument,
     site: Annotated[bytes, argument("SITE", "Whose.", parser=identity_id)],
-    history: Annotated[bool, option("--history", "With all that stood there before.")] = False,
+    history: Annotated[bool, option("--history", "Include the earlier values that were corrected.")] = False,
 ) -> Answer:
-    """Read a site's data, as sponsor, monitor or the site itself. It is held against the ledger: nothing is missing."""
+    """Read a site's data as sponsor, monitor or the site itself, verified as complete against the ledger."""
     entries = await data_entry.read(session, trial, site)
     found = entries if history else audit_trail.current(entries)
     value = [
@@ -90,15 +90,17 @@ async def data(
 @app.command("results", epilog=example("consilium trials results 9f3e… --node demo/node-3"))
 @signed(by=anybody)
 async def results_(session: Session, trial: TrialArgument) -> Answer:
-    """Show what was found by arm: on the way to the monitors alone, and to the sponsor once the arms are revealed."""
+    """Show results by arm: to the monitors during the trial, and to the sponsor after unblinding."""
     return output.results(await results.look(session, trial))
 
 
 @app.command("safety", epilog=example("consilium trials safety 9f3e… --node demo/node-2"))
 @signed(by=anybody)
 async def safety_(session: Session, trial: TrialArgument) -> Answer:
-    """Show serious reactions with the day by which each is reported, and emergency openings of the blind. The ethics
-    committee reads the reports and the reasons here."""
+    """Show serious adverse reactions with their reporting deadlines, and emergency unblindings.
+
+    The ethics committee also sees the reports and the reasons.
+    """
     return output.safety(await safety.look(session, trial), await session.tip_ms())
 
 
@@ -115,10 +117,12 @@ async def check(
     trial: TrialArgument,
     out: Annotated[
         Path | None,
-        variant(options.OutFile, "Write seeds and arms, and how they follow: for a program of your own."),
+        variant(
+            options.OutFile, "Write the seeds, arms and algorithm to a file for independent verification."
+        ),
     ] = None,
 ) -> Answer:
-    """Run a randomisation again, from what everybody can read: whether seeds, list and places fit."""
+    """Verify a trial's randomisation by repeating it from the public seeds."""
     found = await unblinded.check(session, trial)
     value: dict[str, Any] = {
         "root": found.root.hex(),
@@ -148,16 +152,16 @@ async def check(
 @unsigned
 async def lots_(
     session: Session,
-    among: Annotated[int, argument("N", "Among how many.", min=1, max=1_000_000)],
+    among: Annotated[int, argument("N", "The number of candidates.", min=1, max=1_000_000)],
     source: Annotated[
         list[str],
         option(
-            "--source N,N", "Numbers that nobody knew beforehand, such as a lottery's; again for each source."
+            "--source N,N", "Unpredictable public numbers, such as lottery results. Repeat for each source."
         ),
     ],
-    draw: Annotated[int, option("--draw N", "How many.", min=1, max=10_000)] = 1,
+    draw: Annotated[int, option("--draw N", "The number to select.", min=1, max=10_000)] = 1,
 ) -> Answer:
-    """Draw by lot whom the monitors visit, so that anybody can draw the same (RFC 3797)."""
+    """Make a verifiable random selection, such as the sites that monitors visit (RFC 3797)."""
     try:
         sources = [[int(number) for number in one.split(",")] for one in source]
     except ValueError:
@@ -172,14 +176,14 @@ async def lots_(
 @app.command("mine", epilog=example("consilium trials mine TRIAL-… --node https://node.example"))
 @unsigned
 async def mine(session: Session, code: CodeArgument) -> Answer:
-    """See your part in a trial, with the code of your slip: which form you signed, and whether there is a newer one."""
+    """Show which consent form you signed for your trial, and whether there is a newer one."""
     _, one = await queries.speaker(session, participant_key.read(code))
     course, now_ms = await queries.course(session, one.trial), await session.tip_ms()
     current, forms = documents.in_force(course, now_ms), await queries.forms(session, one.trial)
     value: dict[str, Any] = {"trial": one.trial.hex(), "state": one.state, "signed": one.form}
     told = f"You have signed form {one.form}."
     if one.state == "left":
-        return Answer(value, "You have left the trial. Nothing is added from then on.")
+        return Answer(value, "You have left the trial. No more data is collected about you.")
     if current is not None and current.form != one.form:
         document = forms[current.form].document.hex()
         value |= {"newer": current.form, "sign_by_ms": current.again_by_ms, "document": document}
@@ -191,8 +195,10 @@ async def mine(session: Session, code: CodeArgument) -> Answer:
 @app.command("renew", epilog=example("consilium trials renew TRIAL-… --node https://node.example"))
 @unsigned
 async def renew(session: Session, code: CodeArgument, form: FormOption = None) -> Answer:
-    """Consent to the form that is in force now, from home, with the code of your slip. Read it first: `mine` names
-    it."""
+    """Sign the trial's current consent form from home with your participant code.
+
+    Read the form first: `mine` tells you where to get it.
+    """
     own = participant_key.read(code)
     who, one = await queries.speaker(session, own)
     now_ms = await session.tip_ms()
@@ -206,8 +212,10 @@ async def renew(session: Session, code: CodeArgument, form: FormOption = None) -
 @app.command("leave", epilog=example("consilium trials leave TRIAL-… --node https://node.example"))
 @unsigned
 async def leave(session: Session, code: CodeArgument) -> Answer:
-    """Leave the trial, from home, with the code of your slip. Nobody asks why. What was recorded before stays; nothing
-    is added."""
+    """Leave the trial from home with your participant code. You do not need to give a reason.
+
+    Data that has already been recorded is kept, and no more is added.
+    """
     own = participant_key.read(code)
     who, one = await queries.speaker(session, own)
     if one.state == "left":

@@ -1,4 +1,4 @@
-"""`consilium trials commit`, `draw`, `assign`, `open` …: what those do who draw arms, keep them, and tell them."""
+"""The `consilium trials` commands for randomisation, allocation and unblinding."""
 
 from __future__ import annotations
 
@@ -28,22 +28,29 @@ from consilium.client import EventCursor, Session
 
 app = group()
 
-Folder = Annotated[Path, option("--folder DIR", "The emergency desk's folder.")]
+Folder = Annotated[Path, option("--folder DIR", "The emergency unblinding service's folder.")]
 
 
 @app.command("commit", epilog=example("consilium trials commit 9f3e… --node demo/node-0"))
 @signed(by=anybody)
 async def commit(session: Session, trial: TrialArgument) -> Answer:
-    """Give a seed, as one of the two institutions that the trial names. It follows from your wallet, and is sealed to
-    the keeper."""
+    """Commit to a randomisation seed, as one of the trial's two seed providers.
+
+    The seed is derived from your wallet and encrypted for the unblinded statistician.
+    """
     return Answer(committed(await client.commit(session, trial)), "the seed is committed")
 
 
 @app.command("draw", epilog=example("consilium trials draw 9f3e… --node demo/node-3"))
 @signed(by=anybody)
 async def draw(session: Session, trial: TrialArgument) -> Answer:
-    """Make the list of both seeds, as its keeper, and commit to it. Then people can be enrolled."""
-    return Answer(committed(await client.draw(session, trial)), "the list stands, and cannot be changed")
+    """Generate the allocation list from both seeds and commit to it, as the unblinded statistician.
+
+    Participants can be enrolled after this.
+    """
+    return Answer(
+        committed(await client.draw(session, trial)), "the allocation list is committed and cannot be changed"
+    )
 
 
 @app.command("assign", epilog=example("consilium trials assign 9f3e… --node demo/node-3"))
@@ -52,28 +59,34 @@ async def assign(
     session: Session,
     report: Report,
     trial: TrialArgument,
-    again: Annotated[list[str] | None, option("--again ID", "For whom it was lost.")] = None,
+    again: Annotated[
+        list[str] | None, option("--again ID", "Resend the allocation of this participant.")
+    ] = None,
     follow: Annotated[
-        bool, option("--follow", "Go on, and tell each arm within moments, until you stop it.")
+        bool, option("--follow", "Keep running and send each new allocation immediately.")
     ] = False,
 ) -> Answer:
-    """Tell pharmacies and emergency desk the arms of those who were randomised since the last time, as the keeper."""
+    """Send new allocations to the pharmacies and the emergency service, as the unblinded statistician."""
     lost = [identifier("a participant's id")(one) for one in again or ()]
     cursor = await EventCursor.from_now(session.rpc, [RANDOMISED.name], trial)
     told = await client.assign(session, trial, lost)
     if follow:
-        report.note(f"{len(told)} arms told. Each further one is told as soon as somebody is randomised.")
+        report.note(
+            f"{len(told)} allocations sent. Each new one is sent as soon as a participant is randomised."
+        )
         async with aclosing(cursor.follow()) as events:
             async for _ in events:
                 told += await client.assign(session, trial)
-    return Answer({"participants": [one.hex() for one in told]}, f"{len(told)} arms told")
+    return Answer({"participants": [one.hex() for one in told]}, f"{len(told)} allocations sent")
 
 
 @app.command("interim", epilog=example("consilium trials interim 9f3e… --node demo/node-3"))
 @signed(by=anybody)
 async def interim(session: Session, trial: TrialArgument) -> Answer:
-    """Tell the monitors, and nobody else, all arms up to now, as the keeper."""
-    return Answer(committed(await client.interim(session, trial)), "the monitors know the arms up to now")
+    """Send all allocations so far to the monitors only, as the unblinded statistician."""
+    return Answer(
+        committed(await client.interim(session, trial)), "the monitors have received all allocations so far"
+    )
 
 
 @app.command("reveal", epilog=example("consilium trials reveal 9f3e… --node demo/node-0"))
@@ -82,17 +95,25 @@ async def reveal(
     session: Session,
     trial: TrialArgument,
     seeder: Annotated[
-        bytes | None, option("--of WHO", "Whose seed, as the keeper, where they do not.", parser=identity_id)
+        bytes | None,
+        option(
+            "--of WHO",
+            "As the unblinded statistician, reveal the seed of a provider that fails to.",
+            parser=identity_id,
+        ),
     ] = None,
 ) -> Answer:
-    """Reveal your seed, once the data is locked and the plan final. With both, anybody runs the randomisation again."""
+    """Reveal your seed after the data lock and the final analysis plan.
+
+    With both seeds, anyone can verify the randomisation.
+    """
     return Answer(committed(await client.reveal(session, trial, seeder)), "the seed is revealed")
 
 
 @app.command("arm", epilog=example("consilium trials arm 5b0c… --node demo/node-3"))
 @signed(by=anybody)
 async def arm(session: Session, participant: ParticipantArgument) -> Answer:
-    """Show what a participant gets, to whom the trial tells it: with the proof that it stood in the list."""
+    """Show a participant's arm to an authorised recipient, verified against the committed allocation list."""
     found = await unblinded.arm(session, participant)
     value = {"participant": participant.hex(), "arm": letters([found.arm])}
     return Answer(value, f"arm {letters([found.arm])}")
@@ -104,10 +125,12 @@ async def arm(session: Session, participant: ParticipantArgument) -> Answer:
 @app.command("stock", epilog=example("consilium trials stock 9f3e… --folder desk --node demo/node-3"))
 @signed(by=anybody)
 async def stock(session: Session, trial: TrialArgument, folder: Folder) -> Answer:
-    """Copy the sealed arms that are new into the emergency desk's folder: every night, say. Then `open` needs no
-    node."""
+    """Copy new encrypted allocations to the emergency folder, so that `open` works without a node.
+
+    Run it regularly, for example every night.
+    """
     count = await emergency.stock(session, trial, folder)
-    return Answer({"new": count}, f"{count} new ones in {folder}")
+    return Answer({"new": count}, f"{count} new allocations in {folder}")
 
 
 @app.command(
@@ -117,19 +140,20 @@ async def stock(session: Session, trial: TrialArgument, folder: Folder) -> Answe
 async def open_(
     session: Session, participant: ParticipantArgument, folder: Folder, reason: Reason = ""
 ) -> Answer:
-    """Open one participant's blind in an emergency, at once. It is in the folder's log; `unblind` enters it
-    afterwards."""
+    """Unblind one participant immediately in an emergency.
+
+    The unblinding is logged in the folder. Record it on the ledger afterwards with `unblind`.
+    """
     found = emergency.open_now(folder, session.wallet, participant, reason, wall_ms())
     value = {"participant": participant.hex(), "arm": letters([found.arm])}
     return Answer(
-        value, f"arm {letters([found.arm])}. Enter it when there is time: `consilium trials unblind`"
+        value, f"arm {letters([found.arm])}. When there is time, record this with `consilium trials unblind`"
     )
 
 
 @app.command("unblind", epilog=example("consilium trials unblind --folder desk --node demo/node-3"))
 @signed(by=anybody)
 async def unblind(session: Session, folder: Folder) -> Answer:
-    """Enter on the ledger what the emergency desk opened, with its hour; the reason is sealed for the ethics
-    committee."""
+    """Record emergency unblindings on the ledger with their hour. Reasons are encrypted for the ethics committee."""
     entered = await client.unblind(session, folder)
-    return Answer({"participants": [one.hex() for one in entered]}, f"{len(entered)} openings entered")
+    return Answer({"participants": [one.hex() for one in entered]}, f"{len(entered)} unblindings recorded")

@@ -1,4 +1,4 @@
-"""`consilium trials call`, `count`, `counts`, `invite`, `invitations`, `answer`, `volunteers`: people for a trial."""
+"""The `consilium trials` commands for feasibility counts and recruitment."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ from consilium.ledger.api import DIGEST_BYTES, Refused
 app = group()
 
 CallArgument = Annotated[
-    bytes, argument("CALL", "As `call` printed it.", parser=digits(DIGEST_BYTES, "a call's digest"))
+    bytes, argument("CALL", "The digest printed by `call`.", parser=digits(DIGEST_BYTES, "a call's digest"))
 ]
 Charts = Annotated[
     Path,
     option(
         "--charts PATIENTS",
-        "Your patients: a file with an id in each line, or the folder that `records import --patients` made.",
+        "Your patients: a file with one id per line, or the folder created by `records import --patients`.",
     ),
 ]
 
@@ -51,8 +51,10 @@ Charts = Annotated[
 @app.command("call", epilog=example("consilium trials call 9f3e… wanted.json --node demo/node-0"))
 @signed(by=institution)
 async def call(session: Session, trial: TrialArgument, file: parsers.Text) -> Answer:
-    """Publish who may take part, as the sponsor or a site: diagnoses, medicines, age and sex, and what excludes
-    somebody. The README has an example."""
+    """Publish a trial's eligibility criteria, as the sponsor or a site.
+
+    Criteria cover diagnoses, medication, age, sex and exclusions. The README has an example.
+    """
     digest = await recruiting.publish(session, trial, read_given(file, eligibility.FILE_BYTES_MAX))
     return Answer({"call": digest.hex()}, f"published: {digest.hex()}")
 
@@ -60,20 +62,22 @@ async def call(session: Session, trial: TrialArgument, file: parsers.Text) -> An
 @app.command("count", epilog=example("consilium trials count 5b0c… --charts patients --node demo/node-1"))
 @signed(by=institution)
 async def count(session: Session, call: CallArgument, charts: Charts) -> Answer:
-    """Say how many of your patients would fit, among those who permit research to you: at least so many, once, and
-    never a small number."""
+    """Publish a lower bound on how many of your patients are eligible.
+
+    Only patients who consent to research are counted. You can answer once, and a small count is never published.
+    """
     least, done = await client.count(session, call, patients_in(charts))
-    return Answer({"least": least, **committed(done)}, f"published: {_many(least)} would fit")
+    return Answer({"least": least, **committed(done)}, f"published: {_many(least)} eligible")
 
 
 @app.command("counts", epilog=example("consilium trials counts 5b0c… --node demo/node-0"))
 @unsigned
 async def counts(session: Session, call: CallArgument) -> Answer:
-    """Show how many would fit where, as institutions said it."""
+    """Show the number of eligible patients that each institution reported."""
     found = await recruiting.counts(session, await recruiting.call_of(session, call))
     value = [{"institution": who.hex(), "least": one.least} for who, one in found.items()]
     rows = [(who.hex(), _many(one.least)) for who, one in found.items()]
-    return Answer(value, table(f"{len(rows)} institutions", ("institution", "would fit"), rows))
+    return Answer(value, table(f"{len(rows)} institutions", ("institution", "eligible"), rows))
 
 
 @app.command("invite", epilog=example("consilium trials invite 5b0c… --charts patients --node demo/node-1"))
@@ -81,12 +85,14 @@ async def counts(session: Session, call: CallArgument) -> Answer:
 async def invite(
     session: Session, chosen: Node, call: CallArgument, charts: Charts, book_file: BookOption = None
 ) -> Answer:
-    """Ask your own patients who fit and permit research to you, each once for a trial. Nobody else learns who they are,
-    or how many."""
+    """Invite your eligible patients who consent to research, each once per trial.
+
+    No other institution learns who they are or how many there are.
+    """
     trial = (await recruiting.call_of(session, call)).trial
     async with parsers.book_of(chosen, trial, book_file) as book:
         asked = await client.invite(session, call, patients_in(charts), book)
-    return Answer({"asked": asked}, f"patients who are asked now: {asked}")
+    return Answer({"asked": asked}, f"patients invited: {asked}")
 
 
 @app.command(
@@ -94,7 +100,7 @@ async def invite(
 )
 @signed(by=person)
 async def invitations(session: Session) -> Answer:
-    """See for which trials your institution asks you whether you would take part."""
+    """See which trials you have been invited to take part in."""
     found = await recruiting.invitations(session)
     value = [
         {
@@ -118,7 +124,7 @@ async def invitations(session: Session) -> Answer:
         )
         for one in found
     ]
-    columns = ("trial", "title", "about", "asked by", "until", "you said")
+    columns = ("trial", "title", "about", "invited by", "until", "your answer")
     return Answer(value, table(f"{len(rows)} invitations", columns, rows))
 
 
@@ -134,26 +140,30 @@ async def answer(
     session: Session,
     trial: TrialArgument,
     reach: Annotated[
-        str, option("--reach TEXT", "Yes: your name, and how the site reaches you. Nobody else can read it.")
+        str,
+        option(
+            "--reach TEXT", "To say yes, give your name and contact details. Only the site can read them."
+        ),
     ] = "",
-    no: Annotated[bool, option("--no", "No, or no more. Saying nothing is no too.")] = False,
+    no: Annotated[bool, option("--no", "Say no, or take back a yes. Not answering also means no.")] = False,
     site: Annotated[
-        bytes | None, option("--site WHO", "Which site is told, if not who asks you.", parser=identity_id)
+        bytes | None,
+        option("--site WHO", "The site to contact you, if not the one that invited you.", parser=identity_id),
     ] = None,
 ) -> Answer:
-    """Say whether you would take part in a trial for which you are asked. It is no consent yet: the site tells you
-    more. Of a no nobody learns."""
+    """Say whether you are interested in a trial that you were invited to.
+
+    This is not consent: the site will give you more information first. If you say no, nothing is sent.
+    """
     said = " ".join(reach.split())
     if bool(said) == no:
-        raise Refused(
-            "cli.bad_value", "say either how the site reaches you (--reach 'Petra, 020 …'), or --no"
-        )
+        raise Refused("cli.bad_value", "give either your contact details (--reach 'Petra, 020 …') or --no")
     if len(said) > REACH_CHARS_MAX:
         raise Refused("cli.bad_value", f"--reach has {len(said)} letters; at most {REACH_CHARS_MAX}")
     invited = await recruiting.invitation_to(session, trial)
     done = await client.answer(session, invited, said or None, site)
     if no:
-        told = "nothing was sent: nobody learns of it" if done is None else "your yes is taken back"
+        told = "nothing was sent, so your answer stays private" if done is None else "your yes is taken back"
     else:
         told = "the site knows how to reach you"
     return Answer({"yes": not no, **({} if done is None else committed(done))}, told)
@@ -162,11 +172,11 @@ async def answer(
 @app.command("volunteers", epilog=example("consilium trials volunteers 9f3e… --node demo/node-1"))
 @signed(by=institution)
 async def volunteers(session: Session, trial: TrialArgument) -> Answer:
-    """See, as a site, who said yes, and how to reach them."""
+    """List the patients who said yes to your site, with their contact details."""
     found = await recruiting.volunteers(session, trial)
     value = [{"id": one.id.hex(), "asked_by": one.asked_by.hex(), "reach": one.reach} for one in found]
-    rows = [(one.reach or "the letter is on its way", one.asked_by.hex()) for one in found]
-    return Answer(value, table(f"{len(rows)} would take part", ("how to reach them", "asked by"), rows))
+    rows = [(one.reach or "the contact details have not arrived yet", one.asked_by.hex()) for one in found]
+    return Answer(value, table(f"{len(rows)} would take part", ("contact details", "invited by"), rows))
 
 
 def _many(least: int) -> str:

@@ -1,4 +1,4 @@
-"""`consilium trials consent`, `enrol`, `enter`, `correct` …: what a site does with its participants and their data."""
+"""The `consilium trials` commands with which a site manages its participants and their data."""
 
 from __future__ import annotations
 
@@ -45,19 +45,19 @@ Custodians = Annotated[
     list[str] | None,
     variant(
         options.Custodian,
-        "A node of an institution that makes a part of the tag; again for each.",
+        "The node of an institution that helps to compute the identifier's tag. Repeatable.",
         show_default="all, through --node",
     ),
 ]
-By = Annotated[str, option("--by NAME", "Who enters it.")]
+By = Annotated[str, option("--by NAME", "The person who enters the data.")]
 
 
 def _signer(
     signer_file: Annotated[
-        Path | None, option("--signer FILE", "Their own wallet: then they sign what they enter.")
+        Path | None, option("--signer FILE", "That person's own wallet, to sign the entry.")
     ] = None,
     signer_passphrase_file: Annotated[
-        Path | None, option("--signer-passphrase-file FILE", "As --passphrase-file, of --signer.")
+        Path | None, option("--signer-passphrase-file FILE", "Like --passphrase-file, for --signer.")
     ] = None,
 ) -> Wallet | None:
     return None if signer_file is None else open_wallet(signer_file, signer_passphrase_file)
@@ -71,7 +71,8 @@ def _number(
         Path | None,
         option(
             "--number FILE",
-            "A file with their official number, such as gb-nhs:943 476 5919. It does not leave this computer.",
+            "A file with their national identifier, such as gb-nhs:943 476 5919. It does not leave this "
+            "computer.",
         ),
     ] = None,
 ) -> OfficialNumber | None:
@@ -90,34 +91,35 @@ async def consent(
     session: Session,
     chosen: Node,
     trial: TrialArgument,
-    name: Annotated[str, argument("NAME", "What your site calls them.")],
+    name: Annotated[str, argument("NAME", "Your site's name for the participant.")],
     of_age: Annotated[
         int | None,
         option(
             "--of-age DATE",
-            "A parent signs: from that day on their child must consent in person. It stays in the book.",
+            "For a child whose parent signs: the date from which they must consent in person. Stored only "
+            "in the site's log.",
             parser=beginning,
         ),
     ] = None,
-    lost: Annotated[
-        bool, option("--lost", "They have consented, and lost their slip: another takes its place.")
-    ] = False,
+    lost: Annotated[bool, option("--lost", "Replace the code of a participant who has lost it.")] = False,
     form: parsers.FormOption = None,
     book_file: BookOption = None,
 ) -> Answer:
-    """Let somebody consent to the form in force, here at the site. They get a slip: with its code they sign a newer
-    form, and leave, from anywhere."""
+    """Record a participant's consent to the current form at the site.
+
+    They receive a participant code with which they can sign a newer form, or leave, from anywhere.
+    """
     async with parsers.book_of(chosen, trial, book_file) as book:
         course, now_ms = (await queries.look(session, trial)).course, await session.tip_ms()
         form = queries.form_to_sign(course, form, now_ms)
         if of_age is not None and of_age <= now_ms:
-            raise Refused("cli.bad_value", "--of-age is the day on which they come of age, and has passed")
+            raise Refused("cli.bad_value", "--of-age must be the future date on which they come of age")
         known = book.person(name)
         is_there = known is not None and await session.state(PARTICIPANTS, known.participant) is not None
         if is_there and not lost:
             raise NAME_TAKEN(name)
         if lost and not is_there:
-            raise UNKNOWN(f"{name!r} has not consented in {book.path}, and so has no slip to lose")
+            raise UNKNOWN(f"{name!r} has not consented in {book.path}, and so has no code to replace")
         own = participant_key.new()
         who = known.participant if known is not None and is_there else own.participant
         until_ms = now_ms + DAY_MS
@@ -126,7 +128,10 @@ async def consent(
             await book.know(Person(participant=who, name=name, of_age_ms=of_age))
         done = await client.consent(session, act)
     value = {"participant": who.hex(), "form": form, "code": own.code, **committed(done)}
-    told = f"{name} has consented to form {form}, with the id {who.hex()}. Their slip, for them alone: {own.code}"
+    told = (
+        f"{name} has consented to form {form}, with the id {who.hex()}. Their private participant code: "
+        f"{own.code}"
+    )
     return Answer(value, told)
 
 
@@ -148,8 +153,11 @@ async def enrol(
     custodian: Custodians = None,
     book_file: BookOption = None,
 ) -> Answer:
-    """Enrol who has consented. Custodians make a tag of their official number together: it finds who is enrolled
-    already, or is in a trial that excludes this one. Nobody found means *not known to be enrolled*."""
+    """Enrol a participant who has consented.
+
+    Custodians jointly compute a tag of the national identifier, which detects a duplicate enrolment in this or an
+    excluding trial. No match means only *not known to be enrolled*.
+    """
     async with parsers.book_of(chosen, trial, book_file) as book:
         participant = parsers.whose(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
@@ -172,10 +180,15 @@ async def randomise(
     chosen: Node,
     trial: TrialArgument,
     who: PersonArgument,
-    stratum: Annotated[int, option("--stratum N", "As the protocol's annex numbers them.", min=0)] = 0,
+    stratum: Annotated[
+        int, option("--stratum N", "The stratum's number in the protocol's annex.", min=0)
+    ] = 0,
     book_file: BookOption = None,
 ) -> Answer:
-    """Give a participant the next place in the list. The keeper tells the pharmacy what stands there."""
+    """Give a participant the next position in the allocation list.
+
+    The unblinded statistician then sends the arm to the pharmacy.
+    """
     async with parsers.book_of(chosen, trial, book_file) as book:
         participant = parsers.whose(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
@@ -190,7 +203,7 @@ async def randomise(
 async def people(
     session: Session, chosen: Node, trial: TrialArgument, book_file: BookOption = None
 ) -> Answer:
-    """List your site's participants with their ids, and who has to sign a newer form by when."""
+    """List your site's participants with their ids and any deadline to sign a newer consent form."""
     course = (await queries.look(session, trial)).course
     async with parsers.book_of(chosen, trial, book_file) as book:
         names = {who: one.name for who, one in book.people.items()}
@@ -204,11 +217,11 @@ async def people(
 async def discharge(
     session: Session, chosen: Node, trial: TrialArgument, who: PersonArgument, book_file: BookOption = None
 ) -> Answer:
-    """End somebody's part who has not said so themselves. What was recorded before stays."""
+    """Withdraw a participant on the site's initiative. Data that is already recorded is kept."""
     async with parsers.book_of(chosen, trial, book_file) as book:
         participant = parsers.whose(book, who)
     done = await client.discharge(session, participant)
-    return Answer({"participant": participant.hex(), **committed(done)}, f"{who} takes part no more")
+    return Answer({"participant": participant.hex(), **committed(done)}, f"{who} is withdrawn from the trial")
 
 
 @app.command(
@@ -221,13 +234,13 @@ async def enter(
     chosen: Node,
     trial: TrialArgument,
     who: PersonArgument,
-    what: Annotated[str, argument("WHAT", "Which value.")],
-    value: Annotated[str, argument("VALUE", "What it is.")],
+    what: Annotated[str, argument("WHAT", "The name of the data item.")],
+    value: Annotated[str, argument("VALUE", "Its value.")],
     by: By,
     signer: Signer = None,
     book_file: BookOption = None,
 ) -> Answer:
-    """Write a value into the site's book. `record` hands in what is new."""
+    """Write a value to the site's log. Use `record` to submit new entries to the ledger."""
     async with parsers.book_of(chosen, trial, book_file) as book:
         entry = await data_entry.enter(
             session, book, parsers.whose(book, who), what, value, by=by, signer=signer
@@ -248,8 +261,8 @@ async def correct(
     session: Session,
     chosen: Node,
     trial: TrialArgument,
-    number: Annotated[int, argument("ENTRY", "Its number.", min=1)],
-    value: Annotated[str, argument("VALUE", "What is right.")],
+    number: Annotated[int, argument("ENTRY", "The entry's number.", min=1)],
+    value: Annotated[str, argument("VALUE", "The correct value.")],
     by: By,
     reason: Reason = "",
     signer: Signer = None,
@@ -274,11 +287,16 @@ async def grown(
     form: parsers.FormOption = None,
     book_file: BookOption = None,
 ) -> Answer:
-    """Let somebody who came of age consent in person. That stays in the book, so that no date on the ledger tells a
-    birthday; their own slip speaks there after `hand-over`."""
+    """Record the own consent of a participant who has come of age.
+
+    It is stored only in the site's log, so that no ledger date reveals a birthday. Their new code becomes valid on
+    the ledger after `hand-over`.
+    """
     async with parsers.book_of(chosen, trial, book_file) as book:
         own = await data_entry.grown(session, book, parsers.whose(book, who), by=by, form=form)
-    return Answer({"code": own.code}, f"{who} has consented in person. Their own slip: {own.code}")
+    return Answer(
+        {"code": own.code}, f"{who} has consented in person. Their own participant code: {own.code}"
+    )
 
 
 @app.command("hand-over", epilog=example("consilium trials hand-over 9f3e… P02 P07 --node demo/node-1"))
@@ -287,15 +305,17 @@ async def hand_over(
     session: Session,
     chosen: Node,
     trial: TrialArgument,
-    who: Annotated[list[str], argument("WHO...", "Who came of age.")],
+    who: Annotated[list[str], argument("WHO...", "The participants who have come of age.")],
     book_file: BookOption = None,
 ) -> Answer:
-    """Let the own slips of those speak who came of age, in the place of their parents'. Do it for all of them on the
-    first day of a quarter."""
+    """Replace parents' codes with those of the participants who have come of age.
+
+    Do this for all of them together on the first day of a quarter.
+    """
     async with parsers.book_of(chosen, trial, book_file) as book:
         for one in who:
             await client.consent(session, data_entry.own_consent(book, parsers.whose(book, one)))
-    return Answer({"handed_over": len(who)}, f"{len(who)} speak for themselves")
+    return Answer({"handed_over": len(who)}, f"{len(who)} participants now use their own codes")
 
 
 @app.command("record", epilog=example("consilium trials record 9f3e… --node demo/node-1"))
@@ -303,12 +323,14 @@ async def hand_over(
 async def record(
     session: Session, chosen: Node, trial: TrialArgument, book_file: BookOption = None
 ) -> Answer:
-    """Hand in what is new in the site's book, sealed for sponsor and monitors: once a day. Nothing is handed in
-    twice."""
+    """Submit the new entries in the site's log, encrypted for the sponsor and monitors.
+
+    Run it once a day. No entry is submitted twice.
+    """
     async with parsers.book_of(chosen, trial, book_file) as book:
         done = await client.record(session, trial, book)
         count = len(book.entries)
-    return Answer({"entries": count, "batches": len(done)}, f"all {count} entries are handed in")
+    return Answer({"entries": count, "batches": len(done)}, f"all {count} entries are submitted")
 
 
 @app.command(
@@ -322,11 +344,12 @@ async def record(
 async def import_(
     session: Session, chosen: Node, trial: TrialArgument, file: parsers.Text, book_file: BookOption = None
 ) -> Answer:
-    """Take what another system exported as CDISC ODM, or a spreadsheet as CSV, into the site's book: what differs is a
-    correction, and needs its reason. Subjects go by the names that your site gave its participants. The same file again
-    changes nothing.
+    """Import CDISC ODM or CSV data into the site's log. Importing the same file again changes nothing.
 
-    A spreadsheet has a column `participant`, and one for each value; if you like also `visit`, `by` and `reason`.
+    A changed value is a correction and needs a reason. Subjects are matched by your site's names for its
+    participants.
+
+    A CSV file has a `participant` column, one column per value, and optionally `visit`, `by` and `reason`.
     """
     raw = read_given(file, odm.FILE_BYTES_MAX)
     if spreadsheet.is_table(raw):
@@ -345,10 +368,11 @@ async def export(
     trial: TrialArgument,
     out: options.OutFile,
     site: Annotated[
-        bytes | None, option("--site WHO", "Whose data, if not your own.", parser=identity_id)
+        bytes | None,
+        option("--site WHO", "The site whose data to export, if not your own.", parser=identity_id),
     ] = None,
 ) -> Answer:
-    """Write a site's data with its whole trail, as CDISC ODM: what was handed in, held against the ledger."""
+    """Export a site's submitted data and full audit trail as CDISC ODM, verified against the ledger."""
     whose = site or session.identity
     entries = await data_entry.read(session, trial, whose)
     protocol = str((await queries.course(session, trial)).protocol or "")

@@ -1,4 +1,4 @@
-"""`consilium trials begin`, `submit`, `approve`, `lock`, `report` …: what sponsor and ethics committee do."""
+"""The `consilium trials` commands for the sponsor and the ethics committee."""
 
 from __future__ import annotations
 
@@ -37,39 +37,57 @@ MEDIA_TYPES: dict[str, MediaType] = {
     ".md": "text/markdown",
     ".pdf": "application/pdf",
 }
-PaperArgument = Annotated[Literal["form", "protocol"], argument("form|protocol", "What it is.")]
-Version = Annotated[int, argument("VERSION", "As `show` numbers them.", min=1)]
-Outcomes = Annotated[list[str], option("--outcome TEXT", "A primary outcome, in its words; again for each.")]
+PaperArgument = Annotated[Literal["form", "protocol"], argument("form|protocol", "The type of document.")]
+Version = Annotated[int, argument("VERSION", "The version number, as listed by `show`.", min=1)]
+Outcomes = Annotated[list[str], option("--outcome TEXT", "The exact text of a primary outcome. Repeatable.")]
 ReactionArgument = Annotated[
-    bytes, argument("REACTION", "As `alert` said.", parser=identifier("a reaction's id"))
+    bytes, argument("REACTION", "The reaction id printed by `alert`.", parser=identifier("a reaction's id"))
 ]
 
 
 def _drawing(
     seed: Annotated[
-        list[str] | None, option("--seed WHO", "Who gives a seed; twice.", parser=identity_id)
+        list[str] | None,
+        option(
+            "--seed WHO", "An institution that provides a randomisation seed. Give two.", parser=identity_id
+        ),
     ] = None,
     keeper: Annotated[
-        bytes | None, option("--keeper WHO", "Who keeps the list: the one who knows it.", parser=identity_id)
+        bytes | None,
+        option(
+            "--keeper WHO",
+            "The unblinded statistician, who alone knows the allocation list.",
+            parser=identity_id,
+        ),
     ] = None,
     desk: Annotated[
-        bytes | None, option("--desk WHO", "Who opens the blind in an emergency.", parser=identity_id)
+        bytes | None,
+        option("--desk WHO", "The service that unblinds a participant in an emergency.", parser=identity_id),
     ] = None,
     monitors: Annotated[
-        bytes | None, option("--monitors WHO", "Who sees interim results by arm.", parser=identity_id)
+        bytes | None,
+        option(
+            "--monitors WHO",
+            "The data monitoring committee, which sees interim results by arm.",
+            parser=identity_id,
+        ),
     ] = None,
-    shares: Annotated[str, option("--arms N:N", "How many of a block each arm gets.")] = "1:1",
+    shares: Annotated[str, option("--arms N:N", "The allocation ratio.")] = "1:1",
     block: Annotated[
-        list[int] | None, option("--block N", "How long blocks are.", min=2, show_default="4 and 6")
+        list[int] | None, option("--block N", "A block size. Repeatable.", min=2, show_default="4 and 6")
     ] = None,
-    strata: Annotated[int, option("--strata N", "How many strata.", min=1)] = 1,
-    places: Annotated[int, option("--places N", "How many places each stratum has.", min=1)] = 200,
-    is_open: Annotated[bool, option("--open", "Sites are told the arms: it is not blind.")] = False,
+    strata: Annotated[int, option("--strata N", "The number of strata.", min=1)] = 1,
+    places: Annotated[
+        int, option("--places N", "The length of each stratum's allocation list.", min=1)
+    ] = 200,
+    is_open: Annotated[
+        bool, option("--open", "Make the trial open-label, so that sites are told the arms.")
+    ] = False,
 ) -> Drawing | None:
     if not seed and keeper is None:
         return None
     if keeper is None or len(seed or ()) != 2:
-        raise Refused("cli.bad_value", "to draw arms it takes --keeper, and --seed twice")
+        raise Refused("cli.bad_value", "randomisation needs --keeper and two --seed options")
     try:
         parts = [int(one) for one in shares.split(":")]
     except ValueError:
@@ -83,7 +101,7 @@ def _apart(
         list[str] | None,
         option(
             "--apart TRIAL:DAYS",
-            "Who is in that trial, or left it less than so many days ago, is not enrolled.",
+            "Exclude people who are in that trial, or left it fewer than DAYS days ago.",
         ),
     ] = None,
 ) -> list[Apart]:
@@ -117,10 +135,10 @@ async def begin(
     drawn: Annotated[Drawing | None, Made(_drawing)] = None,
     apart: Annotated[list[Apart], Made(_apart)] = [],  # noqa: B006
     any_person: Annotated[
-        bool, option("--without-numbers", "Enrol people without an official number too.")
+        bool, option("--without-numbers", "Allow enrolment without a national identifier.")
     ] = False,
 ) -> Answer:
-    """Begin a trial, as its sponsor, and say who runs it with you. None of that changes afterwards."""
+    """Create a trial as its sponsor and assign its roles. These settings cannot be changed later."""
     made, done = await client.begin(session, committee, drawn, numbered=not any_person, apart=apart or ())
     value = {"trial": made.hex(), **committed(done)}
     return Answer(value, f"trial {made.hex()} has begun: admit its sites, submit its protocol and form")
@@ -133,13 +151,17 @@ async def begin(
 async def admit(
     session: Session,
     trial: TrialArgument,
-    site: Annotated[bytes, argument("SITE", "Which institution.", parser=identity_id)],
+    site: Annotated[bytes, argument("SITE", "The site's institution.", parser=identity_id)],
     pharmacy: Annotated[
         bytes | None,
-        option("--pharmacy WHO", "Who is told its people's arms, if not the site.", parser=identity_id),
+        option(
+            "--pharmacy WHO",
+            "The institution that receives this site's allocations, if not the site itself.",
+            parser=identity_id,
+        ),
     ] = None,
 ) -> Answer:
-    """Let a site take part. In a blind trial somebody else is told the arms, and gives what belongs to them."""
+    """Add a site to a trial. In a blinded trial, a separate pharmacy receives the allocations and dispenses."""
     done = await client.admit(session, trial, site, pharmacy)
     return Answer({"trial": trial.hex(), "site": site.hex(), **committed(done)}, f"{site.hex()} is a site")
 
@@ -149,17 +171,17 @@ async def admit(
 async def dismiss(
     session: Session,
     trial: TrialArgument,
-    site: Annotated[bytes, argument("SITE", "Which institution.", parser=identity_id)],
+    site: Annotated[bytes, argument("SITE", "The site's institution.", parser=identity_id)],
 ) -> Answer:
-    """Let a site enrol nobody any more. Its participants stay, and so does its data."""
+    """Close a site to new enrolment. Its participants and data remain."""
     done = await client.dismiss(session, trial, site)
-    return Answer({"site": site.hex(), **committed(done)}, f"{site.hex()} enrols nobody any more")
+    return Answer({"site": site.hex(), **committed(done)}, f"{site.hex()} is closed to new enrolment")
 
 
 @app.command("submit", epilog=example("consilium trials submit 9f3e… form consent.pdf --node demo/node-0"))
 @signed(by=anybody)
 async def submit(session: Session, trial: TrialArgument, paper: PaperArgument, content: Content) -> Answer:
-    """Give the ethics committee a protocol or a form of consent. The form is published; the protocol stays with you."""
+    """Submit a protocol or consent form to the ethics committee. The form is published; the protocol is not."""
     version, done = await client.submit(session, trial, paper, *content)
     value = {"paper": paper, "version": version, **committed(done)}
     return Answer(value, f"{paper} {version} waits for the ethics committee")
@@ -168,7 +190,7 @@ async def submit(session: Session, trial: TrialArgument, paper: PaperArgument, c
 @app.command("approve", epilog=example("consilium trials approve 9f3e… form 1 --node demo/node-2"))
 @signed(by=anybody)
 async def approve(session: Session, trial: TrialArgument, paper: PaperArgument, version: Version) -> Answer:
-    """Approve a version of protocol or form, as the ethics committee."""
+    """Approve a version of the protocol or consent form, as the ethics committee."""
     done = await client.approve(session, trial, paper, version)
     return Answer({"paper": paper, "version": version, **committed(done)}, f"{paper} {version} is approved")
 
@@ -176,9 +198,12 @@ async def approve(session: Session, trial: TrialArgument, paper: PaperArgument, 
 @app.command("revoke", epilog=example("consilium trials revoke 9f3e… protocol 1 --node demo/node-2"))
 @signed(by=anybody)
 async def revoke(session: Session, trial: TrialArgument, paper: PaperArgument, version: Version) -> Answer:
-    """Take an approval back, as the ethics committee: nobody is enrolled by it any more."""
+    """Revoke an approval, as the ethics committee. No participant can then be enrolled under that version."""
     done = await client.revoke(session, trial, paper, version)
-    return Answer({"paper": paper, "version": version, **committed(done)}, f"{paper} {version} holds no more")
+    return Answer(
+        {"paper": paper, "version": version, **committed(done)},
+        f"the approval of {paper} {version} is revoked",
+    )
 
 
 @app.command(
@@ -192,18 +217,20 @@ async def enforce(
     session: Session,
     trial: TrialArgument,
     version: Version,
-    from_ms: Annotated[int, option("--from TIME", "From when on.", parser=beginning, show_default="now")] = 0,
+    from_ms: Annotated[
+        int, option("--from TIME", "When the form takes effect.", parser=beginning, show_default="now")
+    ] = 0,
     again_by: Annotated[
         int | None,
         option(
             "--again-by TIME",
-            "By when those sign it who signed an older one.",
+            "The deadline for participants who signed an older form to sign this one.",
             parser=time_from_now,
-            show_default="they need not",
+            show_default="no re-consent",
         ),
     ] = None,
 ) -> Answer:
-    """Put an approved form of consent in force."""
+    """Make an approved consent form the current one."""
     done = await client.enforce(session, trial, version, from_ms=from_ms, again_by_ms=again_by)
     begins_ms = max(from_ms, done.time_ms)
     value = {"version": version, "from_ms": begins_ms, **committed(done)}
@@ -218,23 +245,23 @@ async def enforce(
 )
 @signed(by=anybody)
 async def register(session: Session, trial: TrialArgument, content: Content, outcome: Outcomes) -> Answer:
-    """Publish what is registered of the trial, with its primary outcomes. `consilium register draft` writes it."""
+    """Publish the trial's registration and its primary outcomes. `consilium register draft` creates the file."""
     done = await client.register(session, trial, content[0], outcome, content[1])
-    return Answer({"outcomes": outcome, **committed(done)}, "registered, for everybody to read")
+    return Answer({"outcomes": outcome, **committed(done)}, "the registration is published")
 
 
 @app.command("plan", epilog=example("consilium trials plan 9f3e… analysis.pdf --node demo/node-0"))
 @signed(by=anybody)
 async def plan(session: Session, trial: TrialArgument, content: Content) -> Answer:
-    """Say which plan of the analysis is the final one, before the arms are known. It stays with you."""
+    """Commit to the final statistical analysis plan before unblinding. The file is not published."""
     done = await client.plan(session, trial, content[0])
-    return Answer(committed(done), "the plan stands: keep the file to the last byte")
+    return Answer(committed(done), "the plan is committed: keep the file unchanged")
 
 
 @app.command("lock", epilog=example("consilium trials lock 9f3e… --node demo/node-0"))
 @signed(by=anybody)
 async def lock(session: Session, trial: TrialArgument) -> Answer:
-    """Lock the data of all sites, for good: then the arms can be revealed."""
+    """Lock the data of all sites permanently, so that the trial can be unblinded."""
     return Answer(committed(await client.lock(session, trial)), "the data is locked")
 
 
@@ -246,9 +273,9 @@ async def lock(session: Session, trial: TrialArgument) -> Answer:
 )
 @signed(by=anybody)
 async def report(session: Session, trial: TrialArgument, content: Content, outcome: Outcomes) -> Answer:
-    """Publish results, with the registered primary outcomes that they answer."""
+    """Publish results, naming the registered primary outcomes that they report."""
     done = await client.report(session, trial, content[0], outcome, content[1])
-    return Answer(committed(done), "reported, for everybody to read")
+    return Answer(committed(done), "the results are published")
 
 
 @app.command("alert", epilog=example("consilium trials alert 9f3e… --fatal --node demo/node-0"))
@@ -256,9 +283,9 @@ async def report(session: Session, trial: TrialArgument, content: Content, outco
 async def alert(
     session: Session,
     trial: TrialArgument,
-    fatal: Annotated[bool, option("--fatal", "It was fatal, or threatened a life.")] = False,
+    fatal: Annotated[bool, option("--fatal", "The reaction was fatal or life-threatening.")] = False,
 ) -> Answer:
-    """Enter that you learnt of an unexpected serious reaction. Its report is due in 15 days, or in 7."""
+    """Record an unexpected serious adverse reaction. Its report is due in 15 days, or 7 with --fatal."""
     reaction, done = await client.alert(session, trial, fatal=fatal)
     days = client.DAYS_IF_FATAL if fatal else client.DAYS
     value = {"reaction": reaction.hex(), "days": days, **committed(done)}
@@ -270,7 +297,7 @@ async def alert(
 @app.command("notify", epilog=example("consilium trials notify 5b0c… report.txt --node demo/node-0"))
 @signed(by=anybody)
 async def notify(session: Session, reaction: ReactionArgument, content: Content) -> Answer:
-    """Report a reaction to the ethics committee, in a sealed text; or what became of it."""
+    """Send the ethics committee an encrypted report or follow-up on an adverse reaction."""
     if content[0].startswith(b"%PDF"):
         raise BAD_FILE("a report is plain text, not PDF")
     done = await client.notify(session, reaction, spreadsheet.text_of(content[0]))

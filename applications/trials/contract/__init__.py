@@ -1,16 +1,16 @@
-"""Trials with people: consent to versions of a form, randomisation that can be run again, data with its whole trail.
+"""Clinical trials: versioned consent, verifiable randomisation and a complete audit trail of the data.
 
-Each subject has a file, and what stands there is agreed on as what stands here:
+These modules are all part of the deterministic contract:
 
-    trial          who runs it, by which rules, how far it is
-    documents      protocols, forms of consent, registrations: approved before they are used
-    participants   consent, enrolment, leaving
-    randomisation  seeds, the list's root, places, emergencies, what the monitors see
-    data           data, lock, reports, reactions
-    recruitment    how many would fit, whom their institutions ask, and who says yes
+    trial          roles, design and progress
+    documents      protocols, consent forms and registrations, approved before use
+    participants   consent, enrolment and withdrawal
+    randomisation  seeds, the allocation list's root, allocations, unblinding and interim lists
+    data           data batches, the data lock, reports and adverse reactions
+    recruitment    feasibility counts, invitations and responses
 
-Nothing of a person is on the chain: a participant is a key that was made for one trial, and what is recorded of them is
-sealed. Contracts have no timers: a deadline is read, never swept.
+No personal data is on the chain. A participant is a key created for one trial, and their data is encrypted.
+Contracts have no timers, so deadlines are evaluated when they are read.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""What a trial finds: data by numbered batches, its lock, the plan of its analysis, reports, and reactions with due
-times.
+"""Trial data: numbered batches, the data lock, the analysis plan, reports, and adverse reactions with deadlines.
 
-Entries are sealed. Of a site's day the chain has a root, and how many entries and corrections there are, counted
-through the whole trial: so whoever reads them sees that none is missing, and what stood there before a correction.
+Entries are encrypted. For each batch the chain has a Merkle root and running counts of entries and corrections, so
+a reader can verify that nothing is missing and see every value before its correction.
 """
 
 from __future__ import annotations
@@ -49,14 +48,16 @@ from consilium.contracts.api import (
 from consilium.ledger.api import OperationContext, codec
 
 ENTRIES_MAX: Final = 4_096
-"""Of one batch."""
+"""The maximum number of entries in one batch."""
 
-DUE: Final = fields.Why("seven days or fifteen, as the law has it: that a report is overdue must be visible")
+DUE: Final = fields.Why("the statutory deadline of 7 or 15 days, so that an overdue report is visible")
 
 
 class Record(codec.Wire, frozen=True):
-    """`trials.record`: by a site, its next batch of data: `entries` of which some are `corrections`, `sealed` for
-    sponsor and monitors."""
+    """`trials.record`: a site submits its next batch of `entries`, including some `corrections`.
+
+    `sealed` is the digest of the batch, encrypted for the sponsor and monitors.
+    """
 
     trial: fields.Id
     number: Number
@@ -67,20 +68,20 @@ class Record(codec.Wire, frozen=True):
 
 
 class Plan(codec.Wire, frozen=True):
-    """`trials.plan`: by the sponsor, the plan of the analysis, by its digest; a newer one until a seed is revealed."""
+    """`trials.plan`: the sponsor records the analysis plan's digest. It can be replaced until a seed is revealed."""
 
     trial: fields.Id
     document: Paper
 
 
 class Lock(codec.Wire, frozen=True):
-    """`trials.lock`: by the sponsor, the data of all sites, for good."""
+    """`trials.lock`: the sponsor permanently locks the data of all sites."""
 
     trial: fields.Id
 
 
 class Report(codec.Wire, frozen=True):
-    """`trials.report`: by the sponsor, results that it published, with the primary `outcomes` that they answer."""
+    """`trials.report`: the sponsor records its published results and the primary `outcomes` that they report."""
 
     trial: fields.Id
     document: Document
@@ -88,9 +89,10 @@ class Report(codec.Wire, frozen=True):
 
 
 class Alert(codec.Wire, frozen=True):
-    """`trials.alert`: by the sponsor, that it learnt of an unexpected serious reaction, which is to be reported within
-    so many calendar days: 7 where it was fatal or threatened a life, else 15. Whose it was is not
-    said."""
+    """`trials.alert`: the sponsor records an unexpected serious adverse reaction, without naming the participant.
+
+    Its report is due in 7 calendar `days` if it was fatal or life-threatening, and otherwise in 15.
+    """
 
     trial: fields.Id
     reaction: fields.Id
@@ -98,15 +100,17 @@ class Alert(codec.Wire, frozen=True):
 
 
 class Notify(codec.Wire, frozen=True):
-    """`trials.notify`: by the sponsor, the report of a reaction, `sealed` for the ethics committee; again, what became
-    of it. Late is late, and is taken."""
+    """`trials.notify`: the sponsor sends a reaction's report or follow-up, encrypted for the ethics committee.
+
+    A late report is accepted, and shown as late.
+    """
 
     reaction: fields.Id
     sealed: fields.Letter
 
 
 class TrialBatch(codec.Wire, frozen=True):
-    """Some data of a site. Its entries are numbered on from `first`."""
+    """A batch of a site's data. Its entries are numbered from `first`."""
 
     first: Number
     entries: fields.Count
@@ -120,7 +124,7 @@ class TrialBatch(codec.Wire, frozen=True):
 
 
 class Reaction(codec.Wire, frozen=True):
-    """What became of a reaction, and until when it was to be reported."""
+    """An adverse reaction's reporting deadline and status."""
 
     trial: fields.Id
     learnt_ms: fields.Time
@@ -131,19 +135,20 @@ class Reaction(codec.Wire, frozen=True):
     sealed: fields.Letter | None = None
 
     def is_late(self, time_ms: int) -> bool:
-        """Whether it was reported late, or is overdue at that block time."""
+        """Return whether the reaction was reported late, or is overdue at this block time."""
         return (self.told_ms or time_ms) >= self.due_ms
 
 
 NOT_READY: Final = Refusal(
     "trials.not_ready",
-    "Results are reported, and arms drawn again, once the data is locked and both seeds are revealed.",
-    "`consilium trials lock`, then both seeds (`consilium trials reveal`).",
+    "Results can be reported, and the randomisation verified, only after the data lock and once both seeds "
+    "are revealed.",
+    "Run `consilium trials lock`, then `consilium trials reveal` for both seeds.",
 )
 OTHER_OUTCOMES: Final = Refusal(
     "trials.other_outcomes",
-    "The report answers another question than the one that was registered.",
-    "Report the registered primary outcomes first. Others can stand beside them, as what they are.",
+    "The report's primary outcomes differ from the registered ones.",
+    "Name exactly the registered primary outcomes. The report can present others as additional outcomes.",
 )
 
 BATCHES: Final = application_slot("trials", "batches", (ID_BYTES, ID_BYTES, 4), TrialBatch, 192)
@@ -160,13 +165,13 @@ NOTIFIED: Final = EventKind("trials.notified", Told)
 
 
 def require_ready(trial: Trial, course: Course) -> None:
-    """That results may be reported. Raises Refused `trials.not_ready`."""
+    """Raise `trials.not_ready` unless the data is locked and any randomisation is revealed."""
     if course.locked_ms is None or (trial.drawing is not None and course.revealed_ms is None):
         raise NOT_READY("the data is not locked" if course.locked_ms is None else "the arms are not revealed")
 
 
 def record(body: Record, context: OperationContext) -> None:
-    """See `Record`."""
+    """Execute `trials.record`, whose rules are described at `Record`."""
     state, who = context.state, context.sender
     trial = trial_of(state, body.trial)
     site = site_of(state, body.trial, who)
@@ -196,30 +201,30 @@ def record(body: Record, context: OperationContext) -> None:
 
 
 def plan(body: Plan, context: OperationContext) -> None:
-    """See `Plan`."""
+    """Execute `trials.plan`, whose rules are described at `Plan`."""
     own, course = own_trial(context, body.trial), course_of(context.state, body.trial)
     seeders = own.drawing.seeders if own.drawing else []
     seeds = [SEEDS.get(context.state, body.trial, one) for one in seeders]
     if any(one is not None and one.seed is not None for one in seeds):
-        raise LOCKED("a seed is revealed: who gave the other one knows all arms")
+        raise LOCKED("a seed is already revealed, so the other seed's provider knows all allocations")
     COURSES.put(context.state, msgspec.structs.replace(course, plan=body.document), body.trial)
     PLANNED.emit(context, [body.trial, own.owner], Told(body.trial))
 
 
 def lock(body: Lock, context: OperationContext) -> None:
-    """See `Lock`."""
+    """Execute `trials.lock`, whose rules are described at `Lock`."""
     own, course = own_trial(context, body.trial), require_open(context, body.trial)
     COURSES.put(context.state, msgspec.structs.replace(course, locked_ms=context.time_ms), body.trial)
     LOCKED_DATA.emit(context, [body.trial, own.owner], Told(body.trial))
 
 
 def report(body: Report, context: OperationContext) -> None:
-    """See `Report`."""
+    """Execute `trials.report`, whose rules are described at `Report`."""
     state, own = context.state, own_trial(context, body.trial)
     course = course_of(state, body.trial)
     require_ready(own, course)
     if documents.served(state, body.document).publisher != own.owner:
-        raise NOT_YOURS("the sponsor publishes its report")
+        raise NOT_YOURS("the report must be published by the sponsor")
     if body.outcomes != course.outcomes:
         raise OTHER_OUTCOMES()
     documents.keep(context, body.document)
@@ -228,18 +233,18 @@ def report(body: Report, context: OperationContext) -> None:
 
 
 def alert(body: Alert, context: OperationContext) -> None:
-    """See `Alert`."""
+    """Execute `trials.alert`, whose rules are described at `Alert`."""
     own = own_trial(context, body.trial)
     if REACTIONS.get(context.state, body.reaction) is not None:
         raise TAKEN(body.reaction.hex())
-    due_ms = (context.time_ms // DAY_MS + body.days + 1) * DAY_MS  # calendar days: the last one counts whole
+    due_ms = (context.time_ms // DAY_MS + body.days + 1) * DAY_MS  # the deadline includes the whole last day
     learnt = Reaction(body.trial, context.time_ms, due_ms, own.owner, own.committee)
     REACTIONS.put(context.state, learnt, body.reaction)
     ALERTED.emit(context, [body.reaction, body.trial, own.owner, own.committee], Told(body.trial))
 
 
 def notify(body: Notify, context: OperationContext) -> None:
-    """See `Notify`."""
+    """Execute `trials.notify`, whose rules are described at `Notify`."""
     known = REACTIONS.get(context.state, body.reaction)
     if known is None:
         raise UNKNOWN(f"reaction {body.reaction.hex()}")

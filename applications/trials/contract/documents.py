@@ -1,7 +1,8 @@
-"""What a trial goes by: protocols and forms of consent, each approved before it is used, and what was registered.
+"""A trial's protocols and consent forms, which need approval before use, and its registrations.
 
-A form is published, so that everybody finds what they sign. A protocol is named by its digest and may stay in the
-house. What an ethics committee approved, it can take back: from then on nobody is enrolled by it."""
+A consent form is published, so that participants can find what they sign. A protocol is identified by its digest
+and can stay confidential. The ethics committee can revoke an approval, which stops enrolment under that version.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +39,10 @@ Kind = Annotated[Literal["form", "protocol"], fields.CLOSED]
 
 
 class Submit(codec.Wire, frozen=True):
-    """`trials.submit`: by the sponsor, the next version of its protocol or its form of consent, for the ethics
-    committee. A form is published already."""
+    """`trials.submit`: the sponsor submits the next protocol or consent form for approval.
+
+    A form must be published.
+    """
 
     trial: fields.Id
     paper: Kind
@@ -48,7 +51,10 @@ class Submit(codec.Wire, frozen=True):
 
 
 class Approve(codec.Wire, frozen=True):
-    """`trials.approve`: by the ethics committee, a version of protocol or form. The first form is in force at once."""
+    """`trials.approve`: the ethics committee approves a protocol or consent form.
+
+    The first form takes effect immediately.
+    """
 
     trial: fields.Id
     paper: Kind
@@ -56,7 +62,7 @@ class Approve(codec.Wire, frozen=True):
 
 
 class Revoke(codec.Wire, frozen=True):
-    """`trials.revoke`: by the ethics committee, what it approved: nobody is enrolled by it any more."""
+    """`trials.revoke`: the ethics committee revokes an approval, which stops enrolment under that version."""
 
     trial: fields.Id
     paper: Kind
@@ -64,8 +70,10 @@ class Revoke(codec.Wire, frozen=True):
 
 
 class Enforce(codec.Wire, frozen=True):
-    """`trials.enforce`: by the sponsor, an approved form: the one to sign from then on, or from now. Who signed an
-    older one signs again by `again_by_ms`, if that is given."""
+    """`trials.enforce`: the sponsor makes an approved consent form current from `from_ms`, or from now if later.
+
+    If `again_by_ms` is given, participants who signed an older form must sign this one by then.
+    """
 
     trial: fields.Id
     version: Number
@@ -74,8 +82,10 @@ class Enforce(codec.Wire, frozen=True):
 
 
 class Register(codec.Wire, frozen=True):
-    """`trials.register`: by the sponsor, what it published of the trial for everybody, as a register has it, with its
-    primary `outcomes`. Late is late, and not refused; but others are, once the data is locked."""
+    """`trials.register`: the sponsor records the trial's published registration and its primary `outcomes`.
+
+    A late first registration is accepted, but a registration cannot be changed after the data lock.
+    """
 
     trial: fields.Id
     document: Document
@@ -83,7 +93,7 @@ class Register(codec.Wire, frozen=True):
 
 
 class TrialPaper(codec.Wire, frozen=True):
-    """A version of a protocol or a form."""
+    """A version of a protocol or consent form, with its approval status."""
 
     document: Paper
     submitted_ms: fields.Time
@@ -92,7 +102,7 @@ class TrialPaper(codec.Wire, frozen=True):
 
 
 class TrialRegistration(codec.Wire, frozen=True):
-    """What was registered, when, and how many people were enrolled then."""
+    """A registration, when it was recorded, and how many participants were enrolled at that time."""
 
     document: Document
     outcomes: Outcomes
@@ -102,28 +112,28 @@ class TrialRegistration(codec.Wire, frozen=True):
 
 APPROVED_ALREADY: Final = Refusal(
     "trials.approved_already",
-    "The version is approved, or the approval was taken back.",
-    "Nothing to do; what was taken back is submitted as a new version.",
+    "This version was already approved, or its approval was revoked.",
+    "No action is needed. To replace a revoked version, submit a new one.",
 )
 FORM_OVER: Final = Refusal(
     "trials.form_over",
-    "This version of the form is no longer the one to sign.",
+    "This version of the consent form has been replaced by a newer one.",
     "Sign the version that the message names.",
 )
 NOT_APPROVED: Final = Refusal(
     "trials.not_approved",
     "The ethics committee has not approved this version, or no longer does.",
-    "Wait for its approval, or take the version that is approved.",
+    "Wait for the approval, or use the version that is approved.",
 )
 NOT_NEXT: Final = Refusal(
     "trials.not_next",
-    "What is numbered follows one after the other, and this is not the next one.",
-    "Look again (`consilium trials show`): this very one may be there.",
+    "This is not the next version or batch number of the trial.",
+    "Check with `consilium trials show`: it may already be recorded.",
 )
 TOO_SOON: Final = Refusal(
     "trials.too_soon",
-    "People have time to sign a new form once it is in force.",
-    "Give a later day by which they sign it again.",
+    "The re-consent deadline is not after the date on which the new consent form takes effect.",
+    "Give a later deadline, so that participants have time to sign.",
 )
 
 PAPERS: Final = application_slot("trials", "papers", (ID_BYTES, 1, 4), TrialPaper, 96)
@@ -136,21 +146,21 @@ ENFORCED: Final = EventKind("trials.enforced", Told)
 REGISTERED: Final = EventKind("trials.registered", Told)
 
 
-# --- questions others ask ---------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def outcomes_of(texts: list[str]) -> Digest:
-    """What stands for primary outcomes (32 bytes): the same for the same texts, in whatever order."""
+    """Return a 32-byte digest of primary outcome texts that does not depend on their order."""
     return _OUTCOMES.digest(codec.encode(sorted(texts)))
 
 
 def paper_key(trial: bytes, paper: str, version: int) -> tuple[bytes, bytes, bytes]:
-    """The parts of a version's state key."""
+    """Return the parts of a document version's state key."""
     return trial, _KINDS[paper], place_of(version)
 
 
 def paper_of(state: StateReader, trial: bytes, paper: str, version: int) -> TrialPaper:
-    """Raises Refused `trials.unknown`."""
+    """Return a protocol or form version. Raises `trials.unknown` if it does not exist."""
     known = PAPERS.get(state, *paper_key(trial, paper, version))
     if known is None:
         raise UNKNOWN(f"{paper} {version} of {trial.hex()}")
@@ -158,13 +168,13 @@ def paper_of(state: StateReader, trial: bytes, paper: str, version: int) -> Tria
 
 
 def in_force(course: Course, time_ms: int) -> InForce | None:
-    """The form that people sign at that block time."""
+    """Return the consent form that is current at this block time, or None."""
     begun = [one for one in course.forms if one.from_ms <= time_ms]
     return begun[-1] if begun else None
 
 
 def require_form(course: Course, form: int, time_ms: int) -> None:
-    """That this is the form to sign now. Raises Refused `trials.not_approved`, `trials.form_over`."""
+    """Raise `trials.not_approved` or `trials.form_over` unless this consent form is the current one."""
     current = in_force(course, time_ms)
     if current is None or form > current.form:
         raise NOT_APPROVED(f"form {form}" + ("" if current is None else f"; form {current.form} is in force"))
@@ -173,7 +183,7 @@ def require_form(course: Course, form: int, time_ms: int) -> None:
 
 
 def lapsed(course: Course, form: int, time_ms: int) -> InForce | None:
-    """Why a consent to a form counts no more at that block time: a newer form that had to be signed by then."""
+    """Return a newer form whose re-consent deadline has passed, which invalidates consent to `form`, or None."""
     newer = [one for one in course.forms if one.form > form and one.again_by_ms is not None]
     return next((one for one in newer if time_ms >= (one.again_by_ms or 0)), None)
 
@@ -182,7 +192,7 @@ def lapsed(course: Course, form: int, time_ms: int) -> InForce | None:
 
 
 def submit(body: Submit, context: OperationContext) -> None:
-    """See `Submit`."""
+    """Execute `trials.submit`, whose rules are described at `Submit`."""
     state = context.state
     own = own_trial(context, body.trial)
     course = course_of(state, body.trial)
@@ -191,7 +201,7 @@ def submit(body: Submit, context: OperationContext) -> None:
         raise NOT_NEXT(f"it has {count} versions")
     if body.paper == "form":
         if documents.served(state, body.document).publisher != own.owner:
-            raise NOT_YOURS("the sponsor publishes the form")
+            raise NOT_YOURS("the form must be published by the sponsor")
         documents.keep(context, body.document)
     PAPERS.put(
         state,
@@ -204,7 +214,7 @@ def submit(body: Submit, context: OperationContext) -> None:
 
 
 def approve(body: Approve, context: OperationContext) -> None:
-    """See `Approve`."""
+    """Execute `trials.approve`, whose rules are described at `Approve`."""
     paper = _judged(body, context)
     if paper.approved_ms is not None:
         raise APPROVED_ALREADY(f"{body.paper} {body.version}")
@@ -219,7 +229,7 @@ def approve(body: Approve, context: OperationContext) -> None:
 
 
 def revoke(body: Revoke, context: OperationContext) -> None:
-    """See `Revoke`."""
+    """Execute `trials.revoke`, whose rules are described at `Revoke`."""
     paper = _judged(body, context)
     if paper.approved_ms is None or paper.revoked_ms is not None:
         raise NOT_APPROVED(f"{body.paper} {body.version}")
@@ -234,7 +244,7 @@ def revoke(body: Revoke, context: OperationContext) -> None:
 
 
 def enforce(body: Enforce, context: OperationContext) -> None:
-    """See `Enforce`."""
+    """Execute `trials.enforce`, whose rules are described at `Enforce`."""
     own = own_trial(context, body.trial)
     paper = paper_of(context.state, body.trial, "form", body.version)
     if paper.approved_ms is None or paper.revoked_ms is not None:
@@ -255,13 +265,13 @@ def enforce(body: Enforce, context: OperationContext) -> None:
 
 
 def register(body: Register, context: OperationContext) -> None:
-    """See `Register`."""
+    """Execute `trials.register`, whose rules are described at `Register`."""
     state, own = context.state, own_trial(context, body.trial)
     course = course_of(state, body.trial)
     if documents.served(state, body.document).publisher != own.owner:
-        raise NOT_YOURS("the sponsor publishes what it registers")
+        raise NOT_YOURS("the registration must be published by the sponsor")
     if course.locked_ms is not None and course.outcomes is not None:
-        raise LOCKED("outcomes are registered before")
+        raise LOCKED("outcomes cannot be changed after the data lock")
     documents.keep(context, body.document)
     number = course.registrations + 1
     said = TrialRegistration(body.document, body.outcomes, context.time_ms, course.enrolled)

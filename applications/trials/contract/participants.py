@@ -1,8 +1,8 @@
-"""People in a trial: each is a one-time key, with which they (or a parent) consent, and leave at any time.
+"""Trial participants. Each is a one-time key with which they, or a parent, consent and can withdraw at any time.
 
-Nothing else of a person is here. Whose key it is the site knows; the tag of an official number is made for this one
-trial by several custodians together, and nobody compares it with anything by themselves. Who comes of age consents in
-the site's own data, so that no date here follows a birthday.
+Only the site knows whose key it is. The tag of a national identifier is computed jointly by several custodians for
+this trial only, so no single party can match it. A participant who comes of age consents in the site's own log, so
+that no date on the ledger reveals a birthday.
 """
 
 from __future__ import annotations
@@ -43,19 +43,25 @@ from consilium.ledger.api import OperationContext, StateReader, Tag, codec
 _PARTICIPANT: Final = Tag("consilium/trials/participant/1")
 
 NUMBER_TAG: Final = fields.Why(
-    "made of an official number by several custodians, for this trial alone: one person is enrolled once"
+    "computed jointly from a national identifier for this trial only, to prevent duplicate enrolment"
 )
-PARTICIPATION: Final = fields.Why("random-looking, made for this trial: ties nothing else to the person")
-STRATUM_PLACE: Final = fields.Why("a place in a sealed list: shows that nobody chose it")
+PARTICIPATION: Final = fields.Why(
+    "a pseudorandom id for this trial only, which links to nothing else about the person"
+)
+STRATUM_PLACE: Final = fields.Why(
+    "a position in the committed allocation list, which shows that it was not chosen"
+)
 
 NumberTag = Annotated[codec.Bytes32, NUMBER_TAG]
 Participation = Annotated[codec.Bytes16, PARTICIPATION]
 
 
 class Consent(codec.Wire, frozen=True):
-    """`trials.consent`: by a participant, or whoever signs for them, to one version of the form; a site hands it in.
-    Said again to a newer version, by any member. With another `key` the site alone hands it in: for who lost the old
-    one, or speaks for themselves now."""
+    """`trials.consent`: a participant or their representative consents to one version of the form.
+
+    The site submits the first consent, and any member can relay a later one. Only the site can submit one with a
+    new `key`, for a participant who lost their code or has come of age.
+    """
 
     trial: fields.Id
     participant: Participation
@@ -66,8 +72,10 @@ class Consent(codec.Wire, frozen=True):
 
 
 class Enrol(codec.Wire, frozen=True):
-    """`trials.enrol`: by the site, who has consented to the form in force, by an approved protocol. `tag` stands for
-    their official number."""
+    """`trials.enrol`: the site enrols a participant who signed the current form, under an approved protocol.
+
+    `tag` is the tag of their national identifier.
+    """
 
     participant: Participation
     protocol: Number
@@ -75,21 +83,24 @@ class Enrol(codec.Wire, frozen=True):
 
 
 class Leave(codec.Wire, frozen=True):
-    """`trials.leave`: by a participant, at any time and without a reason; any member hands it in."""
+    """`trials.leave`: a participant withdraws, at any time and without a reason. Any member can relay it."""
 
     participant: Participation
     act: Annotated[CarriedAct, fields.PROOF]
 
 
 class Discharge(codec.Wire, frozen=True):
-    """`trials.discharge`: by the site, somebody who takes part no more, and has not said so themselves."""
+    """`trials.discharge`: the site withdraws a participant who has not withdrawn themselves."""
 
     participant: Participation
 
 
 class Participant(codec.Wire, frozen=True):
-    """One person in one trial. `stratum` and `place` say where in the sealed list their arm stands; `sealed` is the
-    letter with it, for `dispenser` and emergency `desk`."""
+    """One person in one trial.
+
+    `stratum` and `place` locate their arm in the allocation list. `sealed` is the digest of their allocation,
+    encrypted for the `dispenser` and the emergency service (`desk`).
+    """
 
     trial: fields.Id
     site: fields.Who
@@ -105,41 +116,42 @@ class Participant(codec.Wire, frozen=True):
 
 
 class Tagged(codec.Wire, frozen=True):
-    """Who was enrolled with a number's tag, or speaks with another key than their first."""
+    """The participant that an identifier's tag, or a replacement key, belongs to."""
 
     participant: Participation
 
 
 ENROLLED_ALREADY: Final = Refusal(
     "trials.enrolled_already",
-    "This person is enrolled in the trial already, perhaps at another site, or was.",
-    "Nobody is enrolled twice. Ask the person; the sponsor knows the sites.",
+    "This person is or was enrolled in the trial, possibly at another site.",
+    "A person can be enrolled only once. Ask them about it; the sponsor has the list of sites.",
 )
 LEFT: Final = Refusal(
     "trials.left",
-    "The participant has left the trial, for good and without owing a reason.",
-    "Nothing is added from then on. What was recorded before stays.",
+    "The participant has permanently withdrawn from the trial.",
+    "No more data can be added for them. Data that was already recorded is kept.",
 )
 LIST_MISSING: Final = Refusal(
     "trials.list_missing",
-    "Nobody is enrolled before the list of arms stands.",
-    "Both seeds are committed (`consilium trials commit`), then the keeper draws (`consilium trials draw`).",
+    "Participants cannot be enrolled until the allocation list is committed.",
+    "Both seed providers must run `consilium trials commit`, and then the unblinded statistician `consilium "
+    "trials draw`.",
 )
 NO_CONSENT: Final = Refusal(
     "trials.no_consent",
-    "There is no valid consent: none was given, or a newer form had to be signed by now.",
-    "Let the participant sign the form in force, which the message names.",
+    "The participant has no valid consent: they gave none, or missed the deadline to sign a newer form.",
+    "Ask the participant to sign the current consent form, which the message names.",
 )
 NO_NUMBER: Final = Refusal(
     "trials.no_number",
-    "In this trial nobody is enrolled without an official number.",
-    "Give it (`--number`): it does not leave your computer, and its tag is made for this trial alone.",
+    "This trial requires a national identifier for enrolment.",
+    "Pass it with `--number`. It does not leave your computer, and its tag is valid for this trial only.",
 )
 
 PARTICIPANTS: Final = application_slot("trials", "participants", (ID_BYTES,), Participant, 320)
 TAGS: Final = application_slot("trials", "tags", (ID_BYTES, KEY_BYTES), Tagged, 32)
 SPEAKERS: Final = application_slot("trials", "speakers", (ID_BYTES,), Tagged, 32)
-"""Under the id that a later key would have given."""
+"""Maps the id derived from a replacement key to the participant."""
 ASSIGNMENT: Final = LetterKind(PARTICIPANTS, digest="sealed", readers=("dispenser", "desk"))
 
 CONSENTED: Final = EventKind("trials.consented", Told)
@@ -147,16 +159,16 @@ ENROLLED: Final = EventKind("trials.enrolled", Told)
 LEFT_TRIAL: Final = EventKind("trials.left", Told)
 
 
-# --- questions others ask ---------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def participant_of(key: bytes) -> bytes:
-    """A participant's id (16 bytes), of the first key that signed for them."""
+    """Derive a participant's 16-byte id from their first public key."""
     return bytes(_PARTICIPANT.digest(key)[:ID_BYTES])
 
 
 def known(state: StateReader, participant: bytes) -> Participant:
-    """Raises Refused `trials.no_consent`: who never consented is unknown."""
+    """Return a participant. Raises `trials.no_consent` if they never consented."""
     found = PARTICIPANTS.get(state, participant)
     if found is None:
         raise NO_CONSENT(f"{participant.hex()} has signed nothing")
@@ -164,8 +176,7 @@ def known(state: StateReader, participant: bytes) -> Participant:
 
 
 def require_taking_part(one: Participant, course: Course, time_ms: int) -> None:
-    """That somebody is enrolled, has not left, and that their consent holds at that block time. Raises Refused
-    `trials.left`, `trials.no_consent`."""
+    """Raise `trials.left` or `trials.no_consent` unless the participant is enrolled with valid consent at `time_ms`."""
     if one.state == "left":
         raise LEFT(f"at {one.since_ms} ms")
     if one.state != "enrolled":
@@ -176,16 +187,16 @@ def require_taking_part(one: Participant, course: Course, time_ms: int) -> None:
 
 
 def require_standing(site: Site) -> None:
-    """That a site has not been let go. Raises Refused `trials.unknown`."""
+    """Raise `trials.unknown` if the site is closed to enrolment."""
     if site.ended_ms is not None:
-        raise UNKNOWN("it is a site no more")
+        raise UNKNOWN("the site is closed to enrolment")
 
 
 # --- handlers ---------------------------------------------------------------------------------------------------------
 
 
 def consent(body: Consent, context: OperationContext) -> None:
-    """See `Consent`."""
+    """Execute `trials.consent`, whose rules are described at `Consent`."""
     state = context.state
     course = require_open(context, body.trial)
     require_form(course, body.form, context.time_ms)
@@ -194,10 +205,10 @@ def consent(body: Consent, context: OperationContext) -> None:
         require_sender(context, body.site, "site")
         require_standing(site_of(state, body.trial, body.site))
         if body.participant != participant_of(body.key):
-            raise TAKEN("the id is another key's")
+            raise TAKEN("the participant id does not match the key")
         before = Participant(body.trial, body.site, body.key, body.form, "consented", context.time_ms)
     elif (before.trial, before.site) != (body.trial, body.site):
-        raise UNKNOWN("the participant is of another site")
+        raise UNKNOWN("the participant belongs to another site")
     elif before.state == "left":
         raise LEFT(f"at {before.since_ms} ms")
     elif before.key != body.key:
@@ -211,7 +222,7 @@ def consent(body: Consent, context: OperationContext) -> None:
 
 
 def enrol(body: Enrol, context: OperationContext) -> None:
-    """See `Enrol`."""
+    """Execute `trials.enrol`, whose rules are described at `Enrol`."""
     state, one = context.state, known(context.state, body.participant)
     require_sender(context, one.site, "site")
     trial, course = trial_of(state, one.trial), require_open(context, one.trial)
@@ -227,7 +238,7 @@ def enrol(body: Enrol, context: OperationContext) -> None:
         raise NO_CONSENT(f"form {current.form} is in force" if current else "no form is in force")
     if body.tag is not None:
         if TAGS.get(state, one.trial, body.tag) is not None:
-            raise ENROLLED_ALREADY("the same official number")
+            raise ENROLLED_ALREADY("the same national identifier")
         TAGS.put(state, Tagged(body.participant), one.trial, body.tag)
     elif trial.numbered:
         raise NO_NUMBER()
@@ -240,7 +251,7 @@ def enrol(body: Enrol, context: OperationContext) -> None:
 
 
 def leave(body: Leave, context: OperationContext) -> None:
-    """See `Leave`."""
+    """Execute `trials.leave`, whose rules are described at `Leave`."""
     one = known(context.state, body.participant)
     bare = msgspec.structs.replace(body, act=None)
     carried.require(body.act, "trials.leave", bare, one.key, context, once=False)
@@ -248,14 +259,14 @@ def leave(body: Leave, context: OperationContext) -> None:
 
 
 def discharge(body: Discharge, context: OperationContext) -> None:
-    """See `Discharge`."""
+    """Execute `trials.discharge`, whose rules are described at `Discharge`."""
     one = known(context.state, body.participant)
     require_sender(context, one.site, "site")
     _end(body.participant, one, context)
 
 
 def _end(participant: bytes, one: Participant, context: OperationContext) -> None:
-    """From now on nothing is added, and nobody is told their arm who was not."""
+    """Withdraw a participant, so that no further data or allocation is added for them."""
     if one.state == "left":
         raise LEFT(f"at {one.since_ms} ms")
     course = course_of(context.state, one.trial)

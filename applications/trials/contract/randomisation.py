@@ -1,12 +1,12 @@
-"""Randomisation that can be run again: two committed seeds, one keeper of the list, its root before the first
-enrolment.
+"""Verifiable randomisation from two committed seeds, with the allocation list's root fixed before enrolment.
 
-    commit (two institutions)  ->  draw (the keeper)  ->  randomise (a site)  ->  assign (the keeper)
-                                                                              ->  unblind (the desk, afterwards)
-    lock, plan                 ->  reveal (both seeds): anybody recomputes all of it
+    commit (two seed providers)  ->  draw (statistician)  ->  randomise (site)  ->  assign (statistician)
+    unblind (the emergency service, after an emergency)
+    lock, plan  ->  reveal (both seeds), after which anyone can recompute the list
 
-Each seed is sealed to the keeper, who alone knows both. A participant gets the next place of their stratum; what arm
-stands there, the keeper tells whom the trial names, with a proof that leads to the root.
+Each seed is encrypted for the unblinded statistician (`keeper`), who alone knows both. A participant gets the next
+position in their stratum. The statistician sends that position's arm to the designated recipients, with a Merkle
+proof against the root.
 """
 
 from __future__ import annotations
@@ -49,14 +49,18 @@ from consilium.ledger.api import OperationContext, codec
 
 HOUR_MS: Final = 3_600_000
 
-SEED: Final = fields.Why("random, and revealed once the data is locked: with it anybody recomputes the list")
-COMMITTED: Final = fields.Why("the SHA-256 of a random seed: it cannot be changed any more")
-HOUR: Final = fields.Why("the hour of an emergency: an opening without its time could not be reviewed")
+SEED: Final = fields.Why(
+    "a random seed, revealed after the data lock so that anyone can recompute the allocation list"
+)
+COMMITTED: Final = fields.Why("the SHA-256 of a random seed, which prevents the seed from being changed")
+HOUR: Final = fields.Why("the hour of an emergency unblinding, without which it could not be reviewed")
 
 
 class Commit(codec.Wire, frozen=True):
-    """`trials.commit`: by one of the two institutions that the trial names: the SHA-256 of a seed of 32 random bytes,
-    which is `sealed` to the keeper. Said again with the same seed, where the sealed one was lost."""
+    """`trials.commit`: a seed provider commits to a 32-byte random seed, encrypted for the unblinded statistician.
+
+    It can be repeated with the same seed if the encrypted copy was lost.
+    """
 
     trial: fields.Id
     commitment: Annotated[codec.Bytes32, COMMITTED]
@@ -64,30 +68,31 @@ class Commit(codec.Wire, frozen=True):
 
 
 class Draw(codec.Wire, frozen=True):
-    """`trials.draw`: by the keeper, once both seeds are committed: the root of the list that follows from them."""
+    """`trials.draw`: the unblinded statistician commits to the list's root, once both seeds are committed."""
 
     trial: fields.Id
     root: Root
 
 
 class Randomise(codec.Wire, frozen=True):
-    """`trials.randomise`: by the site, an enrolled participant, who gets the next place of their stratum (from 0)."""
+    """`trials.randomise`: the site gives an enrolled participant the next position in a stratum, counted from 0."""
 
     participant: Participation
     stratum: Annotated[Counted, STRATUM_PLACE]
 
 
 class Assign(codec.Wire, frozen=True):
-    """`trials.assign`: by the keeper, what stands at a participant's place, `sealed` for whom the trial names; again,
-    where that was lost."""
+    """`trials.assign`: the unblinded statistician sends or resends a participant's encrypted allocation."""
 
     participant: Participation
     sealed: fields.Letter
 
 
 class Unblind(codec.Wire, frozen=True):
-    """`trials.unblind`: by the emergency desk, afterwards: that it told somebody a participant's arm, in which hour,
-    and why: `sealed` for the ethics committee."""
+    """`trials.unblind`: the emergency service records that it disclosed a participant's arm, and in which hour.
+
+    `sealed` is the digest of the reason, encrypted for the ethics committee.
+    """
 
     participant: Participation
     hour_ms: Annotated[codec.Uint, HOUR]
@@ -95,7 +100,7 @@ class Unblind(codec.Wire, frozen=True):
 
 
 class Interim(codec.Wire, frozen=True):
-    """`trials.interim`: by the keeper, the arms up to now, `sealed` for the monitors alone."""
+    """`trials.interim`: the unblinded statistician sends all allocations so far, encrypted for the monitors only."""
 
     trial: fields.Id
     number: Number
@@ -103,8 +108,7 @@ class Interim(codec.Wire, frozen=True):
 
 
 class Reveal(codec.Wire, frozen=True):
-    """`trials.reveal`: by who committed the seed, or by the keeper in their place: once the data is locked and the plan
-    of its analysis final."""
+    """`trials.reveal`: a seed's provider or the statistician reveals it, after the data lock and the final plan."""
 
     trial: fields.Id
     seeder: fields.Who
@@ -112,7 +116,7 @@ class Reveal(codec.Wire, frozen=True):
 
 
 class TrialSeed(codec.Wire, frozen=True):
-    """A seed of one institution."""
+    """One provider's seed commitment, and the seed once it is revealed."""
 
     commitment: Annotated[codec.Bytes32, COMMITTED]
     keeper: fields.Who
@@ -121,13 +125,13 @@ class TrialSeed(codec.Wire, frozen=True):
 
 
 class NextPlace(codec.Wire, frozen=True):
-    """How many places of a stratum are taken."""
+    """The number of positions used in a stratum."""
 
     taken: fields.Count
 
 
 class TrialOpening(codec.Wire, frozen=True):
-    """That a participant's arm was told in an emergency."""
+    """The record of a participant's emergency unblinding."""
 
     hour_ms: Annotated[codec.Uint, HOUR]
     entered_ms: fields.Time
@@ -137,7 +141,7 @@ class TrialOpening(codec.Wire, frozen=True):
 
 
 class InterimList(codec.Wire, frozen=True):
-    """The arms up to a time."""
+    """The record of an encrypted interim list of allocations."""
 
     said_ms: fields.Time
     monitors: fields.Who
@@ -146,27 +150,31 @@ class InterimList(codec.Wire, frozen=True):
 
 ASSIGNED_ALREADY: Final = Refusal(
     "trials.assigned_already",
-    "The participant has a place in the list, and the first one stands.",
-    "Nothing to do: whom the trial names is told the arm.",
+    "This participant is already randomised, and the allocation cannot change.",
+    "No action is needed. The trial's designated recipients are notified of the arm.",
 )
 BAD_HOUR: Final = Refusal(
-    "trials.bad_hour", "An emergency is entered afterwards, by its hour.", "Give the hour in which it was."
+    "trials.bad_hour",
+    "The time of an emergency unblinding must be a whole hour that is not in the future.",
+    "Give the start of the hour in which it happened.",
 )
 FULL: Final = Refusal(
     "trials.full",
-    "The list has no place left in this stratum, or no such stratum.",
-    "Compare the stratum. More places take another list, and so another trial.",
+    "The stratum does not exist, or its allocation list is full.",
+    "Check the stratum number. A list cannot be extended, so more participants need a new trial.",
 )
 NO_PLAN: Final = Refusal(
     "trials.no_plan",
-    "The arms are revealed once the data is locked and the plan of its analysis is final.",
-    "`consilium trials plan`, `consilium trials lock`: the message says what is missing.",
+    "Seeds can be revealed only after the data lock and once the analysis plan is final.",
+    "Run `consilium trials plan` or `consilium trials lock`. The message says which is missing.",
 )
-OPENED_ALREADY: Final = Refusal("trials.opened_already", "This opening is entered already.", "Nothing to do.")
+OPENED_ALREADY: Final = Refusal(
+    "trials.opened_already", "This emergency unblinding is already recorded.", "No action is needed."
+)
 OTHER_SEED: Final = Refusal(
     "trials.other_seed",
-    "This is not the seed that was committed.",
-    "Take the very one. Where it is lost, the keeper has it.",
+    "This seed does not match its commitment.",
+    "Use the original seed. If it is lost, the unblinded statistician has a copy.",
 )
 
 SEEDS: Final = application_slot("trials", "seeds", (ID_BYTES, ID_BYTES), TrialSeed, 160)
@@ -188,10 +196,10 @@ REVEALED: Final = EventKind("trials.revealed", Told)
 
 
 def commit(body: Commit, context: OperationContext) -> None:
-    """See `Commit`."""
+    """Execute `trials.commit`, whose rules are described at `Commit`."""
     trial, drawing = _of(body.trial, context)
     if context.sender not in drawing.seeders:
-        raise NOT_YOURS("two others give the seeds")
+        raise NOT_YOURS("this institution is not one of the two seed providers")
     before = SEEDS.get(context.state, body.trial, context.sender)
     if before is not None and (before.commitment != body.commitment or before.seed is not None):
         raise TAKEN("this institution has committed a seed")
@@ -201,21 +209,21 @@ def commit(body: Commit, context: OperationContext) -> None:
 
 
 def draw(body: Draw, context: OperationContext) -> None:
-    """See `Draw`."""
+    """Execute `trials.draw`, whose rules are described at `Draw`."""
     owner, drawing = _of(body.trial, context)
     require_sender(context, drawing.keeper, "keeper")
     course = course_of(context.state, body.trial)
     if course.root is not None:
-        raise TAKEN("the list stands")
+        raise TAKEN("the allocation list is already committed")
     missing = [one for one in drawing.seeders if SEEDS.get(context.state, body.trial, one) is None]
     if missing:
-        raise UNKNOWN(f"no seed of {missing[0].hex()} yet")
+        raise UNKNOWN(f"{missing[0].hex()} has not committed a seed yet")
     COURSES.put(context.state, msgspec.structs.replace(course, root=body.root), body.trial)
     DRAWN.emit(context, [body.trial, owner, drawing.keeper], Told(body.trial))
 
 
 def randomise(body: Randomise, context: OperationContext) -> None:
-    """See `Randomise`."""
+    """Execute `trials.randomise`, whose rules are described at `Randomise`."""
     state, one = context.state, known(context.state, body.participant)
     require_sender(context, one.site, "site")
     _, drawing = _of(one.trial, context)
@@ -244,7 +252,7 @@ def randomise(body: Randomise, context: OperationContext) -> None:
 
 
 def assign(body: Assign, context: OperationContext) -> None:
-    """See `Assign`."""
+    """Execute `trials.assign`, whose rules are described at `Assign`."""
     one = _placed(body.participant, context)
     _, drawing = _of(one.trial, context)
     require_sender(context, drawing.keeper, "keeper")
@@ -254,7 +262,7 @@ def assign(body: Assign, context: OperationContext) -> None:
 
 
 def unblind(body: Unblind, context: OperationContext) -> None:
-    """See `Unblind`."""
+    """Execute `trials.unblind`, whose rules are described at `Unblind`."""
     one = _placed(body.participant, context)
     _, drawing = _of(one.trial, context)
     require_sender(context, drawing.desk, "emergency desk")
@@ -271,7 +279,7 @@ def unblind(body: Unblind, context: OperationContext) -> None:
 
 
 def interim(body: Interim, context: OperationContext) -> None:
-    """See `Interim`."""
+    """Execute `trials.interim`, whose rules are described at `Interim`."""
     _, drawing = _of(body.trial, context)
     require_sender(context, drawing.keeper, "keeper")
     course = course_of(context.state, body.trial)
@@ -284,18 +292,18 @@ def interim(body: Interim, context: OperationContext) -> None:
 
 
 def reveal(body: Reveal, context: OperationContext) -> None:
-    """See `Reveal`."""
+    """Execute `trials.reveal`, whose rules are described at `Reveal`."""
     state = context.state
     owner, drawing = _of(body.trial, context)
     if context.sender not in (body.seeder, drawing.keeper):
-        raise NOT_YOURS("who committed the seed reveals it, or the keeper")
+        raise NOT_YOURS("only the seed's provider or the unblinded statistician can reveal it")
     course = course_of(state, body.trial)
     _require_ready(course)
     known_seed = SEEDS.get(state, body.trial, body.seeder)
     if known_seed is None or sha256(body.seed).digest() != known_seed.commitment:
         raise OTHER_SEED(body.seeder.hex())
     if known_seed.seed is not None:
-        raise TAKEN("it is revealed")
+        raise TAKEN("the seed is already revealed")
     SEEDS.put(state, msgspec.structs.replace(known_seed, seed=body.seed), body.trial, body.seeder)
     others = [SEEDS.get(state, body.trial, one) for one in drawing.seeders]
     if all(one is not None and one.seed is not None for one in others):
@@ -312,7 +320,7 @@ def _require_ready(course: Course) -> None:
 
 
 def _of(trial: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
-    """The sponsor, and who is who."""
+    """Return a trial's sponsor and its randomisation settings."""
     found = trial_of(context.state, trial)
     return found.owner, drawing_of(found)
 
@@ -320,5 +328,5 @@ def _of(trial: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
 def _placed(participant: bytes, context: OperationContext) -> Participant:
     one = known(context.state, participant)
     if one.place is None:
-        raise UNKNOWN(f"{participant.hex()} has no place in the list")
+        raise UNKNOWN(f"{participant.hex()} is not randomised")
     return one

@@ -1,8 +1,8 @@
-"""Finding people for a trial: how many would fit at an institution, whom it asks, and who says yes.
+"""Trial recruitment: feasibility counts, invitations and patients' responses.
 
-An institution never says who fits. It publishes a coarse count, and asks its own patients by one sealed letter that is
-always as long as for hundreds, so that nothing here tells how many were asked, or who. Who says yes has a key that was
-made for this; who does not leaves no trace at all.
+An institution never discloses who is eligible. It publishes a coarse count, and invites its patients with one
+encrypted message that is padded to the size for hundreds, which hides who was invited and how many. A patient who
+accepts uses a single-purpose key, and one who does not leaves no trace.
 """
 
 from __future__ import annotations
@@ -42,22 +42,24 @@ from consilium.contracts.api import (
 from consilium.ledger.api import OperationContext, Refused, StateReader, codec
 
 CALL: Final = "trials.call"
-"""The name under which is published who may take part."""
+"""The document name under which eligibility criteria are published."""
 STEP: Final = 10
 INVITED_MS: Final = 60 * DAY_MS
-"""So long people can say yes."""
+"""How long an invitation can be accepted."""
 ANSWERED_MS: Final = 90 * DAY_MS
-"""So long the site can read how to reach them."""
+"""How long the site can read a volunteer's contact details."""
 
-AT_LEAST: Final = fields.Why("a coarse count over many persons, which their institution gives for everybody")
+AT_LEAST: Final = fields.Why("a coarse count of many patients, which their institution makes public")
 WILLING: Final = fields.Why(
-    "made for one invitation: ties nothing else to the person, and speaks for their yes"
+    "a key for one invitation, which signs the acceptance and links to nothing else about the person"
 )
 
 
 class Count(codec.Wire, frozen=True):
-    """`trials.count`: by an institution, once, how many of its patients would fit whom a `call` looks for: 0 for less
-    than 11, then 11, 20, 30 and so on for so many at least."""
+    """`trials.count`: an institution publishes, once, a lower bound on its patients who meet the criteria in `call`.
+
+    The allowed values are 0 for fewer than 11, then 11, 20, 30 and so on.
+    """
 
     trial: fields.Id
     call: Document
@@ -65,9 +67,11 @@ class Count(codec.Wire, frozen=True):
 
 
 class Invite(codec.Wire, frozen=True):
-    """`trials.invite`: by an institution, whom of its patients it asks: `sealed` to each, in one letter that is as long
-    for nobody as for hundreds. Whoever has the invitation's `key` gets it, and everybody can make that. The ethics
-    committee has approved protocol and form."""
+    """`trials.invite`: an institution invites its patients, once the protocol and consent form are approved.
+
+    `sealed` is the digest of one fixed-size message that is encrypted for each invitee. It can be fetched with the
+    invitation's `key`, which anyone can derive.
+    """
 
     invitation: fields.Id
     trial: fields.Id
@@ -77,8 +81,10 @@ class Invite(codec.Wire, frozen=True):
 
 
 class Answer(codec.Wire, frozen=True):
-    """`trials.answer`: by somebody who was asked, that they would take part; any member hands it in. `sealed` tells a
-    site how to reach them; null takes it back. Who says nothing says no."""
+    """`trials.answer`: an invited patient expresses interest. Any member can relay it, and no answer means no.
+
+    `sealed` is the digest of their contact details, encrypted for the site. Null withdraws the answer.
+    """
 
     invitation: fields.Id
     site: fields.Who
@@ -88,14 +94,14 @@ class Answer(codec.Wire, frozen=True):
 
 
 class Fitting(codec.Wire, frozen=True):
-    """What an institution said of a call."""
+    """An institution's published count of eligible patients."""
 
     least: Annotated[Counted, AT_LEAST]
     said_ms: fields.Time
 
 
 class Invitation(codec.Wire, frozen=True):
-    """An institution's letter to its patients."""
+    """An institution's encrypted invitation to its patients."""
 
     trial: fields.Id
     call: Document
@@ -106,7 +112,7 @@ class Invitation(codec.Wire, frozen=True):
 
 
 class Willing(codec.Wire, frozen=True):
-    """Somebody who would take part, or would no more."""
+    """A patient's expression of interest. `sealed` is None if they withdrew it."""
 
     invitation: fields.Id
     site: fields.Who
@@ -117,18 +123,19 @@ class Willing(codec.Wire, frozen=True):
 
 CALL_OVER: Final = Refusal(
     "trials.call_over",
-    "The time to answer this invitation is over.",
-    "Ask the institution that invited you: it knows whether the trial still looks for people.",
+    "The deadline to answer this invitation has passed.",
+    "Ask the institution that invited you whether the trial is still recruiting.",
 )
 NO_CALL: Final = Refusal(
     "trials.no_call",
-    "This document does not say who may take part in the trial, or is not its sponsor's or a site's.",
-    "Take the digest that `consilium trials call` printed.",
+    "This document is not a set of eligibility criteria published by the trial's sponsor or one of its "
+    "sites.",
+    "Use the digest that `consilium trials call` printed.",
 )
 SMALL_COUNT: Final = Refusal(
     "trials.small_count",
-    "So exact a count could single somebody out.",
-    "Give 0 for less than 11, then 11, 20, 30 and so on. `consilium trials count` does that by itself.",
+    "Such an exact count of eligible patients could identify one of them.",
+    "Give 0 for fewer than 11, then 11, 20, 30 and so on. `consilium trials count` rounds automatically.",
 )
 
 FITTING: Final = application_slot("trials", "fitting", (KEY_BYTES, ID_BYTES), Fitting, 32)
@@ -137,7 +144,7 @@ WILLINGNESS: Final = application_slot("trials", "willing", (ID_BYTES,), Willing,
 INVITATION_LETTER: Final = LetterKind(
     INVITATIONS, digest="sealed", readers=("owner", "key"), until="until_ms", kept_ms=ANSWERED_MS
 )
-"""It has what somebody needs who takes back a yes, so it is kept as long as one stands."""
+"""A patient needs the invitation to withdraw their answer, so it is retained for as long as an answer is valid."""
 ANSWER_LETTER: Final = LetterKind(WILLINGNESS, digest="sealed", readers=("site", "key"), until="until_ms")
 
 FITTING_COUNTED: Final = EventKind("trials.counted", Told)
@@ -146,13 +153,16 @@ ANSWERED: Final = EventKind("trials.answered", Told)
 
 
 def at_least(count: int) -> int:
-    """What is published of a count: whoever knows one of them cannot tell whether they are in it."""
+    """Round a count down for publication, so that it does not reveal whether a particular patient is included."""
     return 0 if count < SMALLEST else max(SMALLEST, count - count % STEP)
 
 
 def require_call(state: StateReader, trial: bytes, call: bytes) -> None:
-    """That the trial's sponsor or a site published whom it looks for. Raises Refused `trials.no_call`,
-    `trials.unknown`, `documents.*`."""
+    """Check that `call` is a set of eligibility criteria published by the sponsor or an active site.
+
+    Raises:
+        Refused: `trials.no_call`, `trials.unknown` or `documents.*`.
+    """
     known, said = trial_of(state, trial), documents.served(state, call)
     site = SITES.get(state, trial, said.publisher)
     if said.name != CALL or (said.publisher != known.owner and (site is None or site.ended_ms is not None)):
@@ -163,7 +173,7 @@ def require_call(state: StateReader, trial: bytes, call: bytes) -> None:
 
 
 def count(body: Count, context: OperationContext) -> None:
-    """See `Count`."""
+    """Execute `trials.count`, whose rules are described at `Count`."""
     state, sender = context.state, context.sender
     require_open(context, body.trial)
     require_call(state, body.trial, body.call)
@@ -171,18 +181,18 @@ def count(body: Count, context: OperationContext) -> None:
     if body.least != at_least(body.least):
         raise SMALL_COUNT(str(body.least))
     if FITTING.get(state, body.call, sender) is not None:
-        raise TAKEN("this institution has said how many fit")
+        raise TAKEN("this institution has already published its count")
     FITTING.put(state, Fitting(body.least, context.time_ms), body.call, sender)
     FITTING_COUNTED.emit(context, [body.trial, sender], Told(body.trial, body.least))
 
 
 def invite(body: Invite, context: OperationContext) -> None:
-    """See `Invite`."""
+    """Execute `trials.invite`, whose rules are described at `Invite`."""
     state, course = context.state, require_open(context, body.trial)
     require_call(state, body.trial, body.call)
     _require_institution(context)
     if course.protocol is None or in_force(course, context.time_ms) is None:
-        raise NOT_APPROVED("nobody is asked before protocol and form are approved")
+        raise NOT_APPROVED("patients cannot be invited before the protocol and form are approved")
     if INVITATIONS.get(state, body.invitation) is not None:
         raise TAKEN(body.invitation.hex())
     until_ms = context.time_ms + INVITED_MS
@@ -192,7 +202,7 @@ def invite(body: Invite, context: OperationContext) -> None:
 
 
 def answer(body: Answer, context: OperationContext) -> None:
-    """See `Answer`."""
+    """Execute `trials.answer`, whose rules are described at `Answer`."""
     state, who = context.state, participant_of(body.key)
     asked, before = INVITATIONS.get(state, body.invitation), WILLINGNESS.get(state, who)
     if asked is None:

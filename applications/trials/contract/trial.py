@@ -1,7 +1,7 @@
-"""A trial: who takes part in running it, by which rules, and how far it is.
+"""A trial's roles, design and progress.
 
-What never changes stands in `Trial`; what does, in `Course`. Parties are institutions of the network, kept apart where
-one of them could otherwise foresee an arm or judge its own work.
+`Trial` holds the immutable settings and `Course` the changing state. Each role is an institution of the network.
+Roles are separated wherever one institution could otherwise predict an allocation or review its own work.
 """
 
 from __future__ import annotations
@@ -15,38 +15,48 @@ from consilium.ledger.api import OperationContext, Refused, StateReader, codec
 
 ARMS_MAX: Final = 8
 SHARE_MAX: Final = 8
-"""Of one arm in a block, beside the others."""
+"""The largest term of an allocation ratio."""
 BLOCKS_MAX: Final = 4
-"""Lengths of blocks among which the seeds choose."""
+"""The maximum number of block sizes that the seeds choose from."""
 BLOCK_PLACES_MAX: Final = 64
 STRATA_MAX: Final = 256
 PLACES_MAX: Final = 16_384
-"""Of all strata together."""
+"""The maximum length of the allocation list over all strata."""
 APART_MAX: Final = 8
-"""Trials that somebody must not be in at the same time."""
+"""The maximum number of trials that exclude their participants from this one."""
 APART_DAYS_MAX: Final = 3_660
 SEEDERS: Final = 2
 FORMS_MAX: Final = 64
-"""Versions of the form of consent that were in force."""
+"""The maximum number of consent form versions that can take effect."""
 NUMBER_MAX: Final = 2**32 - 1
 
-SHARES: Final = fields.Why("how many of a block each arm gets: anybody recomputes the randomisation")
-APART: Final = fields.Why("which trials exclude this one: its sites must be able to ask")
-STRATUM: Final = fields.Why("a number whose meaning the sites alone are told: places follow each other in it")
-PAPER: Final = fields.Why("a hash of a paper, which may stay in the house: nobody changes it unseen")
-OUTCOMES: Final = fields.Why("a tagged hash over published outcomes: a report must answer the same question")
+SHARES: Final = fields.Why(
+    "the allocation ratio and block sizes, which anyone needs to recompute the randomisation"
+)
+APART: Final = fields.Why("the trials that exclude this one, which its sites must be able to check")
+STRATUM: Final = fields.Why(
+    "a stratum number, whose meaning only the sites know and within which positions are consecutive"
+)
+PAPER: Final = fields.Why("the hash of a possibly confidential document, so that any change is detectable")
+OUTCOMES: Final = fields.Why("a tagged hash of the published primary outcomes, which a report must match")
 
 Number = Annotated[int, msgspec.Meta(ge=1, le=NUMBER_MAX), fields.COUNT]
 Counted = Annotated[int, msgspec.Meta(ge=0, le=NUMBER_MAX), fields.COUNT]
 Document = Annotated[codec.Bytes32, fields.DOCUMENT]
 Paper = Annotated[codec.Bytes32, PAPER]
-Root = Annotated[codec.Bytes32, fields.Why("a root over salted entries: it shows later what stood there now")]
+Root = Annotated[
+    codec.Bytes32,
+    fields.Why("a Merkle root over salted entries, which later proves their content at this time"),
+]
 Outcomes = Annotated[codec.Bytes32, OUTCOMES]
 
 
 class Design(codec.Wire, frozen=True):
-    """How arms are drawn. `shares` says how many of a block's places each arm gets, in their proportion; the seeds
-    choose each block's length among `blocks`. Every stratum has `places`."""
+    """A stratified permuted-block design.
+
+    `shares` is the allocation ratio. The seeds choose each block's size from `blocks`. Each stratum's list has
+    `places` positions.
+    """
 
     shares: Annotated[
         list[Annotated[int, msgspec.Meta(ge=1, le=SHARE_MAX)]],
@@ -63,16 +73,19 @@ class Design(codec.Wire, frozen=True):
 
 
 class Apart(codec.Wire, frozen=True):
-    """Who is in that trial, or left it less than so many days ago, does not come into this one."""
+    """An exclusion of people who are in another trial, or left it fewer than `days` days ago."""
 
     trial: Annotated[codec.Bytes16, APART]
     days: Annotated[int, msgspec.Meta(ge=0, le=APART_DAYS_MAX), APART]
 
 
 class Drawing(codec.Wire, frozen=True):
-    """Who is who in the randomisation. The `seeders` commit a seed each. The `keeper` is given both, and so is the one
-    who knows the list. The `desk` opens the blind in an emergency. The `monitors` see interim results by arm. In a
-    `blind` trial no site is told an arm."""
+    """The design and roles of a trial's randomisation.
+
+    The two `seeders` each commit a seed. The `keeper` (unblinded statistician) receives both, and so alone knows
+    the list. The `desk` unblinds in emergencies. The `monitors` see interim results by arm. In a `blind` trial, no
+    site learns an arm.
+    """
 
     design: Annotated[Design, fields.PARTS]
     seeders: Annotated[list[codec.Bytes16], msgspec.Meta(min_length=SEEDERS, max_length=SEEDERS), fields.WHO]
@@ -83,8 +96,11 @@ class Drawing(codec.Wire, frozen=True):
 
 
 class Trial(codec.Wire, frozen=True):
-    """`owner` is the sponsor, `committee` the ethics committee. Where a trial is `numbered`, nobody is enrolled without
-    the tag of an official number. Without `drawing` there is one arm, or the sites choose."""
+    """A trial's immutable settings. `owner` is the sponsor and `committee` the ethics committee.
+
+    A `numbered` trial requires the tag of a national identifier for enrolment. Without `drawing`, there is one arm
+    or the sites choose the treatment.
+    """
 
     owner: fields.Who
     committee: fields.Who
@@ -95,8 +111,7 @@ class Trial(codec.Wire, frozen=True):
 
 
 class InForce(codec.Wire, frozen=True):
-    """From when on a version of the form is the one that people sign, and by when those sign it who signed an older
-    one; None: they need not."""
+    """When a consent form version takes effect, and the re-consent deadline, which is None if none is required."""
 
     form: Number
     from_ms: fields.Instant
@@ -104,8 +119,7 @@ class InForce(codec.Wire, frozen=True):
 
 
 class Course(codec.Wire, frozen=True):
-    """How far a trial is. `protocol` is the approved version by which people are enrolled; `forms` are those in force,
-    the newest last."""
+    """A trial's progress. `protocol` is the approved version for enrolment, and `forms` are in date order."""
 
     protocols: Counted = 0
     drafts: Annotated[Counted, fields.COUNT] = 0
@@ -128,8 +142,10 @@ class Course(codec.Wire, frozen=True):
 
 
 class Site(codec.Wire, frozen=True):
-    """An institution where people take part. `dispenser` is told their arms: the site itself, or in a blind trial a
-    pharmacy. The counts are those of its data: what is missing shows."""
+    """A trial site, with the counts of its submitted data so that gaps are detectable.
+
+    `dispenser` receives its participants' allocations: the site itself, or a pharmacy in a blinded trial.
+    """
 
     dispenser: fields.Who
     since_ms: fields.Time
@@ -140,21 +156,20 @@ class Site(codec.Wire, frozen=True):
 
 
 class Dispenser(codec.Wire, frozen=True):
-    """That an institution is told the arms of another one's people."""
+    """A record that an institution receives the allocations of another institution's participants."""
 
     since_ms: fields.Time
 
 
 class Told(codec.Wire, frozen=True):
-    """The data of the events: which trial, and which of its versions, places or batches, where they are numbered."""
+    """The data of the trial events: the trial and, if relevant, a version, position or batch number."""
 
     trial: fields.Id
     number: Counted | None = None
 
 
 class Begin(codec.Wire, frozen=True):
-    """`trials.begin`: by an institution, the sponsor: a trial, who runs it with whom, and by which rules. None of that
-    changes."""
+    """`trials.begin`: a sponsor creates a trial with its roles and design, which cannot be changed later."""
 
     trial: fields.Id
     committee: fields.Who
@@ -164,7 +179,7 @@ class Begin(codec.Wire, frozen=True):
 
 
 class Admit(codec.Wire, frozen=True):
-    """`trials.admit`: by the sponsor, a site, and who is told its people's arms."""
+    """`trials.admit`: the sponsor adds a site and names the recipient of its participants' allocations."""
 
     trial: fields.Id
     site: fields.Who
@@ -172,7 +187,7 @@ class Admit(codec.Wire, frozen=True):
 
 
 class Dismiss(codec.Wire, frozen=True):
-    """`trials.dismiss`: by the sponsor, a site that enrols nobody any more. Its people stay, and so does its data."""
+    """`trials.dismiss`: the sponsor closes a site to new enrolment. Its participants and data remain."""
 
     trial: fields.Id
     site: fields.Who
@@ -180,32 +195,35 @@ class Dismiss(codec.Wire, frozen=True):
 
 BAD_DESIGN: Final = Refusal(
     "trials.bad_design",
-    "Nothing can be drawn so: a block holds each arm's share a whole number of times, and places are limited.",
-    "Take blocks that are multiples of the shares' sum: with two equal arms 4 or 6.",
+    "The randomisation design is invalid: a block size does not fit the allocation ratio, or the list is "
+    "too long.",
+    "Use block sizes that are multiples of the ratio's sum, such as 4 or 6 for 1:1.",
 )
 LOCKED: Final = Refusal(
     "trials.locked",
-    "The data of the trial is locked: nothing is added and nothing is corrected.",
-    "Say in the report what came too late.",
+    "The trial's data is locked, so nothing can be added or corrected.",
+    "Describe any late data in the trial's report.",
 )
 NOT_APART: Final = Refusal(
     "trials.not_apart",
-    "One institution would have two parts in this trial that must be kept apart.",
-    "Sponsor, keeper of the list, emergency desk and monitors are others than the sites; committee, keeper, desk and "
-    "monitors others than the sponsor; and the keeper gives no seed.",
+    "One institution would hold two roles in this trial that must be separate.",
+    "A site cannot be the unblinded statistician, emergency service or monitors. The sponsor cannot hold "
+    "those roles or be the ethics committee. The statistician cannot provide a seed.",
 )
 NOT_YOURS: Final = Refusal(
     "trials.not_yours",
-    "This is for another of the trial's institutions to do.",
-    "`consilium trials show` says who is who.",
+    "This operation is reserved for an institution with a different role in the trial.",
+    "`consilium trials show` lists the roles.",
 )
 TAKEN: Final = Refusal(
-    "trials.taken", "There is one with this id already.", "Look it up: an answer may have been lost."
+    "trials.taken",
+    "An entry with this id already exists in the trial.",
+    "Look it up: an earlier attempt may have succeeded without a response.",
 )
 UNKNOWN: Final = Refusal(
     "trials.unknown",
-    "There is no such trial, site or version.",
-    "`consilium trials show` lists what a trial has.",
+    "The trial, site or version does not exist.",
+    "`consilium trials show` lists a trial's sites and versions.",
 )
 
 TRIALS: Final = application_slot("trials", "trials", (ID_BYTES,), Trial, 768)
@@ -218,11 +236,11 @@ ADMITTED: Final = EventKind("trials.admitted", Told)
 DISMISSED: Final = EventKind("trials.dismissed", Told)
 
 
-# --- questions others ask ---------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def trial_of(state: StateReader, trial: bytes) -> Trial:
-    """Raises Refused `trials.unknown`."""
+    """Return a trial. Raises `trials.unknown` if it does not exist."""
     known = TRIALS.get(state, trial)
     if known is None:
         raise UNKNOWN(f"trial {trial.hex()}")
@@ -230,32 +248,32 @@ def trial_of(state: StateReader, trial: bytes) -> Trial:
 
 
 def course_of(state: StateReader, trial: bytes) -> Course:
-    """How far a trial is."""
+    """Return a trial's progress."""
     return COURSES.get(state, trial) or Course()
 
 
 def own_trial(context: OperationContext, trial: bytes) -> Trial:
-    """A trial of the sender's. Raises Refused `trials.not_yours`."""
+    """Return a trial after checking that the sender is its sponsor. Raises `trials.not_yours` otherwise."""
     known = trial_of(context.state, trial)
     require_sender(context, known.owner, "sponsor")
     return known
 
 
 def drawing_of(known: Trial) -> Drawing:
-    """Raises Refused `trials.unknown` for a trial in which nothing is drawn."""
+    """Return a trial's randomisation settings. Raises `trials.unknown` if it is not randomised."""
     if known.drawing is None:
-        raise UNKNOWN("nothing is drawn in this trial")
+        raise UNKNOWN("this trial is not randomised")
     return known.drawing
 
 
 def require_sender(context: OperationContext, who: bytes, part: str) -> None:
-    """Raises Refused `trials.not_yours`."""
+    """Raise `trials.not_yours`, naming the role `part`, unless the sender is `who`."""
     if context.sender != who:
         raise NOT_YOURS(f"the {part} is {who.hex()}")
 
 
 def require_open(context: OperationContext, trial: bytes) -> Course:
-    """The course of a trial whose data is not locked."""
+    """Return a trial's progress. Raises `trials.locked` if its data is locked."""
     course = course_of(context.state, trial)
     if course.locked_ms is not None:
         raise LOCKED(f"since {course.locked_ms} ms")
@@ -263,15 +281,15 @@ def require_open(context: OperationContext, trial: bytes) -> Course:
 
 
 def site_of(state: StateReader, trial: bytes, who: bytes) -> Site:
-    """Raises Refused `trials.unknown`."""
+    """Return a trial's site. Raises `trials.unknown` if the institution is not one."""
     known = SITES.get(state, trial, who)
     if known is None:
-        raise UNKNOWN(f"{who.hex()} is no site of {trial.hex()}")
+        raise UNKNOWN(f"{who.hex()} is not a site of {trial.hex()}")
     return known
 
 
 def place_of(number: int) -> bytes:
-    """A number as a part of a state key."""
+    """Encode a number for a state key."""
     return number.to_bytes(4, "big")
 
 
@@ -279,7 +297,7 @@ def place_of(number: int) -> bytes:
 
 
 def begin(body: Begin, context: OperationContext) -> None:
-    """See `Begin`."""
+    """Execute `trials.begin`, whose rules are described at `Begin`."""
     state, owner = context.state, context.sender
     _require_institution(context, owner)
     if TRIALS.get(state, body.trial) is not None:
@@ -291,7 +309,7 @@ def begin(body: Begin, context: OperationContext) -> None:
     for who in others:
         _require_institution(context, who)
     if body.committee == owner:
-        raise NOT_APART("the sponsor is no ethics committee")
+        raise NOT_APART("the sponsor cannot be the ethics committee")
     made = Trial(owner, body.committee, body.numbered, body.apart, body.drawing, context.time_ms)
     TRIALS.put(state, made, body.trial)
     COURSES.put(state, Course(), body.trial)
@@ -299,7 +317,7 @@ def begin(body: Begin, context: OperationContext) -> None:
 
 
 def admit(body: Admit, context: OperationContext) -> None:
-    """See `Admit`."""
+    """Execute `trials.admit`, whose rules are described at `Admit`."""
     known = own_trial(context, body.trial)
     require_open(context, body.trial)
     _require_institution(context, body.site)
@@ -307,7 +325,7 @@ def admit(body: Admit, context: OperationContext) -> None:
     drawing = known.drawing
     if drawing is not None:
         if body.site in (drawing.keeper, drawing.desk, drawing.monitors):
-            raise NOT_APART("who knows arms is no site")
+            raise NOT_APART("an institution that knows the allocations cannot be a site")
         if drawing.blind:
             _require_blind(body, known.owner, context)
     before = SITES.get(context.state, body.trial, body.site)
@@ -318,11 +336,11 @@ def admit(body: Admit, context: OperationContext) -> None:
 
 
 def dismiss(body: Dismiss, context: OperationContext) -> None:
-    """See `Dismiss`."""
+    """Execute `trials.dismiss`, whose rules are described at `Dismiss`."""
     known = own_trial(context, body.trial)
     site = site_of(context.state, body.trial, body.site)
     if site.ended_ms is not None:
-        raise UNKNOWN(f"{body.site.hex()} is a site no more")
+        raise UNKNOWN(f"{body.site.hex()} is already closed to enrolment")
     ended = msgspec.structs.replace(site, ended_ms=context.time_ms)
     SITES.put(context.state, ended, body.trial, body.site)
     DISMISSED.emit(context, [body.trial, known.owner, body.site], Told(body.trial))
@@ -334,22 +352,24 @@ def _require_institution(context: OperationContext, who: bytes) -> None:
 
 
 def _require_blind(body: Admit, owner: bytes, context: OperationContext) -> None:
-    """Whoever is told arms at one site could count at another which comes next."""
+    """Keep sites and dispensers separate, because one site's allocations would help to predict those at another."""
     state = context.state
     if body.dispenser in (body.site, owner) or SITES.get(state, body.trial, body.dispenser) is not None:
-        raise NOT_APART("in a blind trial neither a site nor the sponsor is told an arm")
+        raise NOT_APART("in a blinded trial, neither a site nor the sponsor may receive allocations")
     if DISPENSERS.get(state, body.trial, body.site) is not None:
-        raise NOT_APART(f"{body.site.hex()} is told the arms of another site")
+        raise NOT_APART(f"{body.site.hex()} receives the allocations of another site")
     DISPENSERS.put(state, Dispenser(context.time_ms), body.trial, body.dispenser)
 
 
 def _require_sound(drawing: Drawing, owner: bytes) -> None:
     design = drawing.design
     if any(length % sum(design.shares) for length in design.blocks):
-        raise BAD_DESIGN(f"a block is a multiple of {sum(design.shares)}")
+        raise BAD_DESIGN(f"each block size must be a multiple of {sum(design.shares)}")
     if design.strata * design.places > PLACES_MAX:
         raise BAD_DESIGN(f"{design.strata * design.places} places; the limit is {PLACES_MAX}")
     if owner in (drawing.keeper, drawing.desk, drawing.monitors):
-        raise NOT_APART("the sponsor is told no arm")
+        raise NOT_APART("the sponsor cannot hold a role that receives allocations")
     if drawing.keeper in drawing.seeders or drawing.seeders[0] == drawing.seeders[1]:
-        raise NOT_APART("two institutions give the seeds, and neither is the keeper")
+        raise NOT_APART(
+            "the seeds must come from two different institutions, neither of them the unblinded statistician"
+        )

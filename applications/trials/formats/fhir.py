@@ -1,6 +1,6 @@
-"""ResearchSubject of FHIR, R4 and R5: how far somebody is in a study, as trial management systems tell it.
+"""Read a FHIR R4 or R5 ResearchSubject, as trial management systems send it.
 
-A resource says where somebody is now, and not what happened: what follows from it is decided by whoever reads.
+The resource gives a current status, not a history, so the caller decides what has happened.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from consilium.formats import codings, parts
 ENROLLED: Final = frozenset(
     {"follow-up", "off-study", "on-study", "on-study-intervention", "on-study-observation"}
 )
-"""States of who was enrolled. Candidates and who is screened are not."""
+"""The statuses of a subject who has been enrolled. Candidates and subjects in screening are not included."""
 LEFT: Final = frozenset({"withdrawn"})
 BEFORE: Final = frozenset(
     {"candidate", "eligible", "in-prescreening", "ineligible", "not-registered", "pending-on-study"}
     | {"potential-candidate", "screening"}
 )
 OF_RESOURCE: Final = frozenset({"active", "draft", "retired", "unknown"})
-"""In R5 `status` is that of the resource, and the subject's state stands in `progress`."""
+"""R5 values of `status` that describe the resource. The subject's own state is then in `progress`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """What a resource says. `assigned` and `actual` are arms, as the study calls them."""
+    """A research subject's status. `assigned` and `actual` are the study's names for arms."""
 
     study: str
     identifier: str
@@ -37,24 +37,24 @@ class Subject:
 
     @property
     def is_enrolled(self) -> bool:
-        """Whether somebody takes part."""
+        """Whether the subject has been enrolled."""
         return self.status in ENROLLED
 
     @property
     def has_left(self) -> bool:
-        """Whether they take part no more, by their own will."""
+        """Whether the subject has withdrawn."""
         return self.status in LEFT
 
 
 def subject(resource: Any) -> Subject:
-    """A decoded ResearchSubject. Raises Refused `trials.bad_file`."""
+    """Parse a decoded ResearchSubject. Raises `trials.bad_file` if it is invalid."""
     if not isinstance(resource, dict) or resource.get("resourceType") != "ResearchSubject":
-        raise BAD_FILE("no ResearchSubject")
+        raise BAD_FILE("the resource is not a ResearchSubject")
     status = str(resource.get("status"))
     if status in OF_RESOURCE:
         status = next(reversed(_codes(resource, "subjectState")), "candidate")
     if status not in ENROLLED | LEFT | BEFORE:
-        raise BAD_FILE(f"status is {status[:40]!r}: none of FHIR's")
+        raise BAD_FILE(f"status is {status[:40]!r}, which is not a FHIR subject status")
     consent = resource.get("consent")
     return Subject(
         study=_reference(resource.get("study")),
@@ -76,7 +76,7 @@ def _identifier(resource: dict[str, Any]) -> str:
 
 
 def _codes(resource: dict[str, Any], name: str) -> list[str]:
-    """Of a member of R5's `progress`, in the order in which they stand."""
+    """Return the codes of one field of R5's `progress` entries, in order."""
     return [
         str(one.get("code")) for one in codings([step.get(name) for step in parts(resource.get("progress"))])
     ]

@@ -1,7 +1,7 @@
-"""CDISC ODM 1.3: data of other systems, read into a site's book, and the book's whole trail, written for them.
+"""Import clinical data from CDISC ODM 1.3, and export a site's full audit trail in that format.
 
-A value has its place: event, form, group and item, each with its repetition where that is not the first. What is typed
-here by hand has fewer parts, and gets the missing ones back as it is read.
+A value's name is its path of event, form, group and item, each with its repeat key unless that is 1. Manually
+entered names have fewer parts. They are padded with ANY on export, which the import removes again.
 
 Source: CDISC Operational Data Model 1.3.2, sections 3.1.4 (clinical data) and 3.1.4.1.4 (audit records).
 """
@@ -27,9 +27,9 @@ FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 ITEMS_MAX: Final = 200_000
 DEPTH_MAX: Final = 32
 PLACE_CHARS_MAX: Final = 400
-"""Of the name of an event, a form or a group: each of its values repeats it."""
+"""The maximum length of an event, form or group name, which is repeated in each of its values."""
 ANY: Final = "ANY"
-"""Stands for a part that a value does not have."""
+"""The placeholder for a missing part of a value's path."""
 
 _LEVELS: Final = {
     "StudyEventData": ("StudyEventOID", "StudyEventRepeatKey"),
@@ -43,9 +43,10 @@ _DECLARED: Final = re.compile(rb"<\?xml[^>]{0,100}encoding=[\"']([A-Za-z0-9_-]{1
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """A value as a system tells it. `change` is `Insert`, `Update`, `Upsert`, `Remove`, or nothing in a snapshot. What
-    `is_whole` stands for all values of a subject, or of the event, form or group that `what` names: they are
-    removed."""
+    """A value exported by another system. `change` is `Insert`, `Update`, `Upsert`, `Remove`, or empty in a snapshot.
+
+    With `is_whole`, it removes all values of the subject, or of the event, form or group that `what` names.
+    """
 
     study: str
     protocol: str
@@ -61,25 +62,28 @@ class Item:
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """What a file has."""
+    """The values in an ODM file and its number of forms."""
 
     items: tuple[Item, ...]
     forms: int
 
     @property
     def subjects(self) -> list[tuple[str, str]]:
-        """Each once, with its study: the same in two versions of a protocol is one."""
+        """The distinct pairs of study and subject, regardless of protocol version."""
         return list(dict.fromkeys((one.study, one.subject) for one in self.items))
 
     @property
     def protocols(self) -> list[str]:
-        """The versions of the protocol under which it was recorded."""
+        """The protocol versions under which the data was recorded."""
         return list(dict.fromkeys(one.protocol for one in self.items))
 
 
 def read(raw: bytes) -> Export:
-    """The clinical data of a file. Takes a second for some 10 MiB: call it from a thread. Raises Refused
-    `trials.bad_file`, `bundle.not_xml`."""
+    """Parse the clinical data of an ODM file. It takes about a second per 10 MiB, so call it in a thread.
+
+    Raises:
+        Refused: `trials.bad_file` or `bundle.not_xml`.
+    """
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     reader = _Reader()
@@ -91,7 +95,10 @@ def read(raw: bytes) -> Export:
 
 
 def _utf8(raw: bytes) -> bytes:
-    """SAS and older systems write Latin-1, and say so. Where an editor saved it as UTF-8 since, that is what counts."""
+    """Convert to UTF-8, using the declared encoding only if the bytes are not already valid UTF-8.
+
+    SAS and older systems write Latin-1, and an editor may have re-saved the file without updating the declaration.
+    """
     text = as_utf8(raw)
     try:
         text.decode()
@@ -104,7 +111,7 @@ def _utf8(raw: bytes) -> bytes:
 
 @dataclass(slots=True)
 class _Audit:
-    """Who changed something, when and why."""
+    """An ODM audit record: who made a change, when and why."""
 
     by: str = ""
     at: str = ""
@@ -113,7 +120,7 @@ class _Audit:
 
 @dataclass(slots=True)
 class _Open:
-    """A subject, an event, a form, a group or an item. One without an audit record has that of the one `around` it."""
+    """An open subject, event, form, group or item element. Without its own audit record, it inherits its parent's."""
 
     item: Item
     around: _Open | None
@@ -124,7 +131,7 @@ class _Open:
 
 @dataclass(slots=True)
 class _Reader:
-    """Follows a document from element to element. Audit records may stand after the values that name them."""
+    """A streaming ODM parser. Audit records may come after the values that refer to them."""
 
     forms: int = 0
     _found: list[_Open] = field(default_factory=list)
@@ -134,7 +141,7 @@ class _Reader:
     _open: _Open | None = None
     _audit: _Audit | None = None
     _texts: dict[int, list[str]] = field(default_factory=dict)
-    """Of the open elements whose text counts, by their depth."""
+    """The text collected for each open element that needs it, by depth."""
 
     def items(self) -> Iterator[Item]:
         for one in self._found:
@@ -181,7 +188,7 @@ class _Reader:
                 self._texts[len(self._path)] = []
 
     def _enter(self, item: Item, attributes: dict[str, str]) -> None:
-        """An element inherits the change of the one around it."""
+        """Open an element, which inherits its parent's transaction type."""
         change, kind = attributes.get("TransactionType", item.change), self._path[-1]
         item = replace(item, change=change, is_whole=not kind.startswith("ItemData"))
         self._open = _Open(item, self._open, len(self._path), audit_id=attributes.get("AuditRecordID", ""))
@@ -228,7 +235,7 @@ def _within(around: Item, place: str) -> Item:
 
 
 def write(study: str, protocol: str, location: str, entries: Sequence[Entry], now_ms: int) -> bytes:
-    """All entries of a site, corrections too, each with its audit record. Subjects are participants by their ids."""
+    """Export all of a site's entries and corrections as ODM with audit records. Subject keys are participant ids."""
     own = [one for one in entries if one.what != OWN_CONSENT]
     lines = [
         '<?xml version="1.0" encoding="UTF-8"?>',
@@ -262,7 +269,7 @@ def _item(one: Entry, location: str) -> Iterator[str]:
 
 
 def _places(what: str) -> tuple[str, str, str, str]:
-    """Event, form, group and item; of more parts, the last ones are the item's."""
+    """Split a name into event, form, group and item. Any further parts belong to the item."""
     *before, item = what.split("/", 3)
     event, form, group = [*before, ANY, ANY, ANY][:3]
     return event, form, group, item

@@ -1,9 +1,9 @@
-"""A randomisation as a file, which anybody checks with any program: seeds, commitments, and the arms that were given.
+"""A JSON file of seeds, commitments and allocations, with which any program can verify a randomisation.
 
     {"how": "…", "blocks": [4], "shares": [1, 1], "commitments": […], "revealed_seeds": […], "lists": {"0": "BABA…"}}
 
-Seeds and commitments are hexadecimal, arms are letters in the order of places. `block` may stand for a single length.
-What this program writes has the list's `root` too, and the `participants` with their places.
+Seeds and commitments are hexadecimal, and arms are letters in list order. A single block size may be given as
+`block`. Files written here also contain the list's `root` and the `participants` with their positions.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ HOW: Final = (
 
 
 class Missing(Exception):
-    """Not all seeds are revealed: nobody can say whether the lists are right."""
+    """The lists cannot be verified because not all seeds have been revealed."""
 
 
 class File(msgspec.Struct, frozen=True):
-    """See the module."""
+    """The fields of a randomisation file that verification needs."""
 
     commitments: list[str]
     revealed_seeds: list[str | None]
@@ -55,7 +55,7 @@ def write(
     seeds: Sequence[bytes],
     places: Mapping[bytes, tuple[int, int]],
 ) -> str:
-    """The file of a trial, with the list's root and who has which of its `places`, by stratum and number."""
+    """Serialise a trial's randomisation. `places` maps each participant to their stratum and position."""
     taken = [sum(one == stratum for one, _ in places.values()) for stratum in range(design.strata)]
     secret = lists.secret_of(seeds)
     found = {
@@ -77,17 +77,23 @@ def write(
 
 
 def letters(arms: Sequence[int]) -> str:
-    """Arms as people write them: A, B, C."""
+    """Format arm indexes as the letters A, B, C."""
     return "".join(ascii_uppercase[one] for one in arms)
 
 
 def check(raw: bytes) -> int:
-    """Run a published randomisation again. Returns how many places it has. Raises Missing, and Refused
-    `trials.other_list` with the first difference, `trials.bad_file`."""
+    """Verify a published randomisation by repeating it, and return the number of allocations.
+
+    Raises:
+        Missing: A seed is not revealed.
+        Refused: `trials.other_list` with the first difference, or `trials.bad_file`.
+    """
     file = _read(raw)
     committed = [bytes.fromhex(one) for one in file.commitments]
     if len(set(committed)) < SEEDERS:
-        raise OTHER_LIST(f"it takes {SEEDERS} seeds: whoever gives the only one knows the list")
+        raise OTHER_LIST(
+            f"{SEEDERS} seeds are required, because the provider of a single seed would know the list"
+        )
     if file.committed_at[:10] > file.first_enrolment[:10] > "":
         raise OTHER_LIST(f"the seeds were committed on {file.committed_at[:10]}, after the first enrolment")
     revealed = [bytes.fromhex(one or "") for one in file.revealed_seeds]
@@ -122,11 +128,11 @@ def _read(raw: bytes) -> File:
         for text in filter(None, (file.committed_at, file.first_enrolment)):
             dates.parse_day(text[:10])
     except (msgspec.DecodeError, RecursionError, ValueError) as error:
-        raise BAD_FILE(f"no randomisation: {error}") from None
+        raise BAD_FILE(f"not a randomisation file: {error}") from None
     lengths = file.blocks or (file.block,)
     share = sum(file.shares)
     if not share or any(not one or one < 0 or one % share for one in lengths) or min(file.shares) < 1:
-        raise BAD_FILE("a block is a multiple of the shares' sum")
+        raise BAD_FILE("each block size must be a multiple of the shares' sum")
     if any((one or 0) > BLOCK_PLACES_MAX for one in lengths):
         raise BAD_FILE(f"a block has at most {BLOCK_PLACES_MAX} places")
     if len(file.shares) > len(ascii_uppercase) or sum(map(len, file.lists.values())) > PLACES_MAX:

@@ -1,10 +1,10 @@
-"""A site's data out of a spreadsheet, saved as CSV: a row for each participant, or for each visit of theirs.
+"""Read a site's data from a CSV file with one row per participant or visit.
 
-    participant;visit;pain;weight            visit 1/pain of P01 is 6, visit 1/weight is 71,5
+    participant;visit;pain;weight
     P01;visit 1;6;71,5
 
-A column `reason` says why values of its row differ from those that were entered before, and `by` who entered them. An
-empty cell says nothing. Values stay as they were typed.
+This sets `visit 1/pain` to 6 and `visit 1/weight` to 71,5 for P01. An optional `reason` column explains changed
+values, and `by` names who entered them. Empty cells are ignored, and values are stored exactly as typed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PARTICIPANT: Final = (
     *("participant", "participantid", "subject", "subjectid", "subjectkey", "subjid", "usubjid"),
     *("recordid", "patient", "patientid", "name"),
 )
-"""What the column is called that says whose a row is, by its letters alone: the first of these that is there."""
+"""The accepted headings of the participant column, in order of preference. Only their letters are compared."""
 VISIT: Final = "visit"
 BY: Final = "by"
 REASON: Final = "reason"
@@ -27,13 +27,12 @@ EXPECTED: Final = "the table needs a column `participant` and one for each value
 
 
 def is_table(raw: bytes) -> bool:
-    """Whether a file is a table rather than XML."""
+    """Return whether a file is a table rather than XML."""
     return not as_utf8(raw).lstrip().startswith(b"<")
 
 
 def read(raw: bytes) -> list[Item]:
-    """The values of a table, with commas, semicolons, tabs or bars; titles may stand above it. Raises Refused
-    `trials.bad_file`."""
+    """Parse a table separated by commas, semicolons, tabs or pipes, skipping title rows. Raises `trials.bad_file`."""
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
@@ -66,7 +65,7 @@ def _items(names: list[str], called: list[str], whose: str, row: list[str], line
 
 
 def text_of(raw: bytes) -> str:
-    """A text file, however it was saved. Raises Refused `trials.bad_file`."""
+    """Decode a text file in any common encoding. Raises `trials.bad_file` if it is not text."""
     try:
         return text_files.decode_lines(raw)
     except ValueError:

@@ -1,12 +1,15 @@
-"""The list of arms, as it follows from two seeds: pure, short, and to be written again by anybody in any language.
+"""Derive the allocation list from two seeds, with an algorithm that is easy to reimplement in any language.
 
-    secret  = SHA-256(seed 1 "|" seed 2)
-    block b of a stratum: its slots j in the order of SHA-256(secret "|" stratum "|" b "|" j); the first ones get the
-    first arm, the next ones the second, each as many as its share
+    secret = SHA-256(seed 1 "|" seed 2)
 
-Numbers are decimal text, and count from 0. Where a design has several lengths of blocks, a block has the one at
-SHA-256(secret "|" stratum "|" b "|length") modulo their number. The list is committed to by an RFC 6962 root over its
-places, stratum by stratum; a leaf is SHA-256(secret "|" stratum "|" place "|salt") "|" stratum "|" place "|" arm.
+In block b of a stratum, the slots j are sorted by SHA-256(secret "|" stratum "|" b "|" j). The first slots get the
+first arm, the next the second, and so on, in proportion to their shares. Numbers are decimal text and count from 0.
+If the design has several block sizes, a block uses the one at index SHA-256(secret "|" stratum "|" b "|length")
+modulo their number.
+
+The commitment is an RFC 6962 root over all positions, stratum by stratum. A leaf is:
+
+    SHA-256(secret "|" stratum "|" place "|salt") "|" stratum "|" place "|" arm
 """
 
 from __future__ import annotations
@@ -26,12 +29,12 @@ from consilium.ledger.api import (
 
 
 def secret_of(seeds: Sequence[bytes]) -> bytes:
-    """What both seeds make together (32 bytes), in the order in which the trial names who gave them."""
+    """Combine the seeds, in the order of the trial's seed providers, into a 32-byte secret."""
     return sha256(b"|".join(seeds)).digest()
 
 
 def block(secret: bytes, stratum: str, number: int, length: int, shares: Sequence[int]) -> list[int]:
-    """The arms of a block's slots, in their order."""
+    """Return the arm of each slot in one permuted block."""
     order = sorted(range(length), key=lambda slot: _hash(secret, stratum, number, slot))
     whole = length // sum(shares)
     dealt = [arm for arm, share in enumerate(shares) for _ in range(share * whole)]
@@ -42,7 +45,7 @@ def block(secret: bytes, stratum: str, number: int, length: int, shares: Sequenc
 
 
 def stratum_list(secret: bytes, stratum: str, design: Design) -> list[int]:
-    """The arms of a stratum's places."""
+    """Return the arm of each position in one stratum."""
     found: list[int] = []
     number = 0
     while len(found) < design.places:
@@ -54,31 +57,31 @@ def stratum_list(secret: bytes, stratum: str, design: Design) -> list[int]:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class ArmList:
-    """All places of a trial."""
+    """A trial's complete allocation list."""
 
     secret: bytes
     design: Design
     arms: tuple[tuple[int, ...], ...]
-    """By stratum."""
+    """The arms of each stratum."""
     hashes: tuple[bytes, ...]
-    """Of the leaves."""
+    """The Merkle leaf hashes."""
 
     @property
     def root(self) -> bytes:
-        """What the keeper commits to (32 bytes)."""
+        """The 32-byte Merkle root that the unblinded statistician commits to."""
         return merkle_root_of_hashes(self.hashes)
 
     def proof(self, stratum: int, place: int) -> InclusionProof:
-        """That an arm stands at a place."""
+        """Return the Merkle inclusion proof for a position."""
         return inclusion_proof_of_hashes(self.hashes, stratum * self.design.places + place)
 
     def salt(self, stratum: int, place: int) -> bytes:
-        """What hides a place's arm until somebody is told (32 bytes)."""
+        """Return the 32-byte salt that conceals a position's arm until it is disclosed."""
         return _hash(self.secret, stratum, place, "salt")
 
 
 def make(seeds: Sequence[bytes], design: Design) -> ArmList:
-    """The list that follows from the seeds. Takes some 10 µs a place: with thousands, call it from a thread."""
+    """Derive the allocation list. It takes about 10 µs per position, so call it in a thread for large lists."""
     secret = secret_of(seeds)
     arms = tuple(tuple(stratum_list(secret, str(one), design)) for one in range(design.strata))
     hashes = tuple(
@@ -90,14 +93,14 @@ def make(seeds: Sequence[bytes], design: Design) -> ArmList:
 
 
 def leaf(salt: bytes, stratum: int, place: int, arm: int) -> bytes:
-    """An entry of the list."""
+    """Encode one position of the list as a Merkle leaf."""
     return salt + f"|{stratum}|{place}|{arm}".encode()
 
 
 def stands(
     root: bytes, design: Design, salt: bytes, stratum: int, place: int, arm: int, proof: InclusionProof
 ) -> bool:
-    """Whether that arm stands at that place of the committed list."""
+    """Verify that the committed list has this arm at this position."""
     index, size = stratum * design.places + place, design.strata * design.places
     if (proof.index, proof.size) != (index, size):
         return False

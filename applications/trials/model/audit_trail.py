@@ -1,7 +1,7 @@
-"""The trail of a site's data: every value that ever stood, who entered it when, and why it was corrected.
+"""The audit trail of a site's data: every value, who entered it and when, and why it was corrected.
 
-Entries are numbered through a site's whole part of a trial. None is changed: a correction is a further entry that names
-the one it corrects, and a reason. Whoever reads the data asks the same rules again.
+A site's entries for a trial are numbered consecutively and never changed. A correction is a new entry that refers
+to the earlier one and gives a reason. Readers of the data verify the same rules again.
 
 Source: 21 CFR 11.10(e), and 11.70 for signatures.
 """
@@ -18,59 +18,64 @@ from consilium.applications.trials.model.private_data import Entry, require_text
 from consilium.ledger.api import SigningKey, Tag, codec, merkle_root, verify
 
 OWN_CONSENT = "own consent"
-"""What an entry is called by which somebody who came of age consents in person."""
+"""The name of the entry that records the own consent of a participant who has come of age."""
 
 
 _SIGNED: Final = Tag("consilium/trials/entry/1")
 
 
 def signed(entry: Entry, key: SigningKey) -> Entry:
-    """An entry with the signature of who enters it, over all that it says."""
+    """Return an entry with its author's signature over all its fields."""
     require_texts(entry)
     bare = msgspec.structs.replace(entry, key=key.public, signature=None)
     return msgspec.structs.replace(bare, signature=key.sign(_SIGNED.digest(codec.encode(bare))))
 
 
 def require_texts(entry: Entry) -> None:
-    """That an entry can be read again once it is written. Raises Refused `trials.bad_text`."""
+    """Raise `trials.bad_text` unless the entry's texts are within the limits for decoding it later."""
     require_text("the value's name", entry.what)
     require_text("the value", entry.value, may_be_empty=True)
     require_text("the reason", entry.reason, may_be_empty=True)
-    require_text("the name of who enters it", entry.by)
+    require_text("the name of the person who enters it", entry.by)
 
 
 def root(entries: Sequence[Entry]) -> bytes:
-    """What the ledger has of a batch (32 bytes)."""
+    """Return the 32-byte Merkle root of a batch, which the ledger stores."""
     return merkle_root([codec.encode(one) for one in entries])
 
 
 def require_next(before: Sequence[Entry], entry: Entry) -> None:
-    """That an entry may follow these, and is signed rightly where it is signed. Raises Refused `trials.no_reason`,
-    `trials.broken_trail`."""
+    """Check that an entry is a valid successor of `before`, and verify its signature if it has one.
+
+    Raises:
+        Refused: `trials.no_reason` or `trials.broken_trail`.
+    """
     if entry.number != len(before) + 1:
         raise BROKEN_TRAIL(f"entry {entry.number} follows entry {len(before)}")
     if entry.key is not None or entry.signature is not None:
         digest = _SIGNED.digest(codec.encode(msgspec.structs.replace(entry, signature=None)))
         if not verify(entry.key or b"", digest, entry.signature or b""):
-            raise BROKEN_TRAIL(f"entry {entry.number} has another's signature")
+            raise BROKEN_TRAIL(f"entry {entry.number} has an invalid signature")
     if entry.of is None:
         return
     if not entry.reason.strip():
         raise NO_REASON(f"a correction of entry {entry.of}")
     corrected = before[entry.of - 1] if 0 < entry.of <= len(before) else None
     if corrected is None or (corrected.participant, corrected.what) != (entry.participant, entry.what):
-        raise BROKEN_TRAIL(f"entry {entry.number} corrects {entry.of}, which is no such value")
+        raise BROKEN_TRAIL(
+            f"entry {entry.number} corrects {entry.of}, which is not an earlier entry for the same item"
+        )
 
 
 def first_of(entries: Sequence[Entry], entry: Entry) -> Entry:
-    """The value that stood at first, where an entry corrects others."""
+    """Follow an entry's corrections back to the original entry."""
     while entry.of is not None:
         entry = entries[entry.of - 1]
     return entry
 
 
 def current(entries: Sequence[Entry]) -> list[Entry]:
-    """What stands now: of each value the last correction, in the order in which they were first entered."""
+    """Return the latest version of each value, in order of first entry."""
     last: dict[int, Entry] = {}
     for one in entries:
         last[first_of(entries, one).number] = one
@@ -78,6 +83,6 @@ def current(entries: Sequence[Entry]) -> list[Entry]:
 
 
 def history(entries: Sequence[Entry], number: int) -> list[Entry]:
-    """An entry with all that stood in its place, the first one first."""
+    """Return all versions of the value that an entry belongs to, oldest first."""
     first = first_of(entries, entries[number - 1])
     return [one for one in entries if first_of(entries, one) == first]

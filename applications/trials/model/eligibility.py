@@ -1,11 +1,12 @@
-"""Who may take part, as a sponsor writes it down, and whether a chart fits. It is a structure, and nothing that runs:
+"""Parse a trial's eligibility criteria and test a chart against them. Criteria are data, never executable code.
 
     {"title": "Two medicines for asthma", "about": "12 weeks, 4 visits",
      "who": {"diagnoses": ["J45"], "age": {"from": 18, "below": 65}, "sex": "female"},
      "not": {"diagnoses": ["C34"], "medicines": ["R03DC03"]}}
 
-Of `who` all has to hold, and one of several codes; of `not` nothing may. A code stands for those below it, as J45 for
-J45.9, and for what a chart calls it. What a chart does not say does not hold.
+Every criterion in `who` must be met, and none in `not`. A list of codes matches if any code does. A code also
+matches its subcodes (J45 matches J45.9) and a chart's display text. A criterion is not met if the chart lacks the
+information.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ TITLE_CHARS_MAX: Final = 200
 ABOUT_CHARS_MAX: Final = 4_000
 AGE_MAX: Final = 150
 SEXES: Final = {"f": "female", "m": "male", "w": "female"}
-"""Letters that people write for FHIR's words."""
+"""Common abbreviations of FHIR's gender codes."""
 DIAGNOSES: Final = ("Condition",)
 MEDICINES: Final = (
     "MedicationAdministration",
@@ -46,14 +47,14 @@ _Codes = Annotated[
 class Age(
     msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, rename={"since": "from"}
 ):
-    """Full years: from so many, and below so many."""
+    """An age range in completed years, from `since` to less than `below`."""
 
     since: _Years = 0
     below: _Years | None = None
 
 
 class Group(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What a chart says of somebody."""
+    """A set of inclusion or exclusion criteria."""
 
     diagnoses: _Codes = ()
     medicines: _Codes = ()
@@ -64,7 +65,7 @@ class Group(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 class Criteria(
     msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, rename={"without": "not"}
 ):
-    """See the module. `trial` is the id of whose they are, in hexadecimal."""
+    """A trial's inclusion (`who`) and exclusion (`without`) criteria. `trial` is its id in hexadecimal."""
 
     title: Annotated[str, msgspec.Meta(min_length=1, max_length=TITLE_CHARS_MAX)]
     who: Group
@@ -74,22 +75,22 @@ class Criteria(
 
 
 def read(raw: bytes) -> Criteria:
-    """A file, as people write it. Raises Refused `trials.bad_criteria`."""
+    """Parse a criteria file. Raises `trials.bad_criteria` if it is invalid."""
     try:
         said = json.loads(as_utf8(raw))
         found = msgspec.convert(_plain(said), Criteria)
-    except (ValueError, RecursionError) as error:  # msgspec's is one too
+    except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors too
         raise BAD_CRITERIA(str(error)) from None
     if found.who == Group():
-        raise BAD_CRITERIA("`who` names nothing that has to hold")
+        raise BAD_CRITERIA("`who` has no inclusion criteria")
     for age in (found.who.age, found.without.age):
         if age is not None and age.below is not None and age.below <= age.since:
-            raise BAD_CRITERIA(f"nobody is from {age.since} and below {age.below}")
+            raise BAD_CRITERIA(f"the age range from {age.since} and below {age.below} is empty")
     return found
 
 
 def fits(criteria: Criteria, chart: Sequence[Resource], today: date) -> bool:
-    """Whether somebody may take part, as far as their chart says. Nobody who has died does."""
+    """Return whether a patient's chart meets the criteria. A deceased patient is never eligible."""
     people = [one for one in chart if one.get("resourceType") == "Patient"]
     if any(one.get("deceasedBoolean") is True or one.get("deceasedDateTime") for one in people):
         return False
@@ -99,7 +100,7 @@ def fits(criteria: Criteria, chart: Sequence[Resource], today: date) -> bool:
 
 
 def _holds(group: Group, chart: Sequence[Resource], people: Sequence[Resource], today: date) -> list[bool]:
-    """Of everything that a group names, whether it is so."""
+    """Evaluate each criterion of a group against a chart."""
     found = []
     if group.diagnoses:
         found.append(_has(chart, DIAGNOSES, group.diagnoses))
@@ -115,7 +116,7 @@ def _holds(group: Group, chart: Sequence[Resource], people: Sequence[Resource], 
 
 
 def _has(chart: Sequence[Resource], kinds: Sequence[str], wanted: Sequence[str]) -> bool:
-    """Whether a chart has one of these codes, in a resource that says that something is so."""
+    """Return whether a chart has one of these codes in a resource that is not negated or cancelled."""
     asked = [one.strip().casefold() for one in wanted if one.strip()]
     said = {
         text.strip().casefold()
@@ -127,7 +128,7 @@ def _has(chart: Sequence[Resource], kinds: Sequence[str], wanted: Sequence[str])
 
 
 def _plain(said: Any) -> Any:
-    """One code may stand without its list, and sexes are written in several ways."""
+    """Normalise criteria JSON: the case of keys, a single code without a list, and spellings of sex."""
     if not isinstance(said, dict):
         return said
     plain = {str(name).strip().casefold(): value for name, value in said.items()}
@@ -147,5 +148,5 @@ def _sex(text: str) -> str:
     word = text.strip().casefold()
     found = SEXES.get(word, word)
     if found not in ("female", "male", "other", "unknown"):
-        raise ValueError(f"{text[:40]!r} is no sex that charts have: female, male, other or unknown")
+        raise ValueError(f"{text[:40]!r} is not a valid sex: use female, male, other or unknown")
     return found

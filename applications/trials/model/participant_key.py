@@ -1,7 +1,7 @@
-"""A participant's slip: sixteen random bytes, with which they speak for themselves in one trial, and nowhere else.
+"""A participant's secret for one trial: 16 random bytes, written as TRIAL and a 28-character code.
 
-It is a code of 28 letters behind the word TRIAL. Who has it consents and leaves: keep it as one keeps a card. A parent
-has it for a child; who comes of age gets one of their own.
+Anyone who has the code can consent or withdraw, so it must be kept safe. A parent holds it for a child, who gets a
+new one on coming of age.
 """
 
 from __future__ import annotations
@@ -23,25 +23,27 @@ _SIGNING: Final = Tag("consilium/trials/slip/1")
 
 
 class Slip:
-    """See the module."""
+    """A participant's secret code and the signing key derived from it."""
 
     def __init__(self, secret: bytes) -> None:
-        """Raises ValueError unless the secret has 16 bytes."""
+        """Raises ValueError unless the secret is 16 bytes long."""
         if len(secret) != secret_codes.SECRET_BYTES:
-            raise ValueError(f"a slip's secret has {secret_codes.SECRET_BYTES} bytes, not {len(secret)}")
+            raise ValueError(
+                f"a participant's secret has {secret_codes.SECRET_BYTES} bytes, not {len(secret)}"
+            )
         self.secret: Final = secret
         self.signing: Final = SigningKey(_SIGNING.digest(secret))
         self.participant: Final = participants.participant_of(self.signing.public)
-        """The id (16 bytes) of who signs with it first."""
+        """The 16-byte participant id, if this is the participant's first key."""
 
     @property
     def code(self) -> str:
-        """As people read and type it."""
+        """The code in its printed form."""
         return f"{WORD}-{secret_codes.write(secret_codes.SLIP, self.secret)}"
 
     @property
     def link(self) -> str:
-        """For a QR code."""
+        """The code as a link for a QR code."""
         return LINK + self.code
 
     def consent(
@@ -54,7 +56,7 @@ class Slip:
         until_ms: int,
         participant: bytes | None = None,
     ) -> Carried[participants.Consent]:
-        """Consent to a version of the form. `participant` is whose slip this replaces, where it does."""
+        """Sign consent to a version of the form. Pass `participant` if this key replaces their earlier one."""
         whose = participant or self.participant
         body = participants.Consent(trial, whose, site, form, self.signing.public, carried.UNSIGNED)
         return carried.sign(self.signing, chain_id, "trials.consent", body, not_after_ms=until_ms)
@@ -62,7 +64,7 @@ class Slip:
     def leave(
         self, chain_id: bytes, *, until_ms: int, participant: bytes | None = None
     ) -> Carried[participants.Leave]:
-        """Leave the trial: no reason is asked."""
+        """Sign a withdrawal from the trial, which needs no reason."""
         body = participants.Leave(participant or self.participant, carried.UNSIGNED)
         return carried.sign(self.signing, chain_id, "trials.leave", body, not_after_ms=until_ms)
 
@@ -71,10 +73,10 @@ class Slip:
 
 
 def new() -> Slip:
-    """One with which nobody has signed."""
+    """Generate a new participant key."""
     return Slip(random(secret_codes.SECRET_BYTES))
 
 
 def read(text: str) -> Slip:
-    """The slip of a code that somebody typed, or of the link of a picture. Raises Refused `trials.bad_code`."""
+    """Parse a typed code or QR code link. Raises `trials.bad_code` if it is invalid."""
     return Slip(secret_codes.read_slip(WORD, text, BAD_CODE))

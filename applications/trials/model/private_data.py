@@ -1,6 +1,6 @@
-"""What the chain never sees: seeds, arms, reasons, data. Each text is sealed for the institutions that it is meant for.
+"""A trial's off-chain private data, such as seeds, allocations, reasons and entries, encrypted for its readers.
 
-letter = how many readers || for each, the text's key sealed to them || the sealed text
+private data = reader count || the content key encrypted for each reader || the encrypted content
 """
 
 from __future__ import annotations
@@ -24,24 +24,24 @@ LENGTHS: Final = tuple(length - 1 - READERS_MAX * KEY_BOX_BYTES for length in (4
 REASON_CHARS_MAX: Final = 2_000
 REPORT_CHARS_MAX: Final = 20_000
 REACH_CHARS_MAX: Final = 500
-"""Whatever the letters, it fits what somebody without an account may leave at a node."""
+"""In any encoding, this fits the size limit for private data from a person without an account."""
 ENTRIES_MAX: Final = 4_096
 
 _NO_TEXT: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
-"""What XML cannot hold, and so no export could."""
+"""Characters that XML cannot contain, which would make an export impossible."""
 
 _W = TypeVar("_W", bound=codec.Wire)
 _Text = Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
 
 
 class SeedText(codec.Wire, frozen=True):
-    """An institution's seed, for the keeper."""
+    """A provider's seed, encrypted for the unblinded statistician."""
 
     seed: codec.Bytes32
 
 
 class ArmText(codec.Wire, frozen=True):
-    """What stands at a participant's place, with the proof that it always did."""
+    """A participant's allocation, with its Merkle proof against the committed list."""
 
     participant: codec.Bytes16
     stratum: codec.Uint
@@ -52,7 +52,7 @@ class ArmText(codec.Wire, frozen=True):
 
 
 class ArmsText(codec.Wire, frozen=True):
-    """The arms of all places that are taken, by stratum: a byte for each."""
+    """The arms of all used positions, with one byte string per stratum and one byte per position."""
 
     strata: Annotated[
         tuple[Annotated[bytes, msgspec.Meta(max_length=PLACES_MAX)], ...], msgspec.Meta(max_length=STRATA_MAX)
@@ -60,26 +60,29 @@ class ArmsText(codec.Wire, frozen=True):
 
 
 class ReasonText(codec.Wire, frozen=True):
-    """Why the blind was opened."""
+    """The reason for an emergency unblinding."""
 
     reason: _Text
 
 
 class ReportText(codec.Wire, frozen=True):
-    """The report of a reaction, or what became of it."""
+    """A report or follow-up on an adverse reaction."""
 
     report: Annotated[str, msgspec.Meta(max_length=REPORT_CHARS_MAX)]
 
 
 class ReachText(codec.Wire, frozen=True):
-    """How a site reaches somebody who would take part."""
+    """A volunteer's contact details for the site."""
 
     reach: Annotated[str, msgspec.Meta(min_length=1, max_length=REACH_CHARS_MAX)]
 
 
 class Entry(codec.Wire, frozen=True):
-    """One value of a participant, as somebody entered it. `of` is the number of the entry that it corrects, which
-    stays. `salt` hides it among the others of its root."""
+    """One data value of a participant, with who entered it and when.
+
+    `of` is the number of the entry that it corrects, which is retained. `salt` stops it from being guessed from the
+    batch's root.
+    """
 
     number: codec.Uint
     participant: codec.Bytes16
@@ -95,7 +98,7 @@ class Entry(codec.Wire, frozen=True):
 
 
 class DataText(codec.Wire, frozen=True):
-    """A batch of a site."""
+    """A batch of a site's entries."""
 
     entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)]
 
@@ -114,8 +117,10 @@ KINDS: Final[dict[type[codec.Wire], Tag]] = {
 def require_text(
     name: str, text: str, chars_max: int = REASON_CHARS_MAX, *, may_be_empty: bool = False
 ) -> None:
-    """Limits are checked when a text is decoded: one that breaks them could be written, and never read again. Raises
-    Refused `trials.bad_text`."""
+    """Raise `trials.bad_text` if a text is empty, too long or has forbidden characters.
+
+    Limits are enforced on decoding, so an unchecked text could be written and never read again.
+    """
     if not may_be_empty and not text.strip():
         raise BAD_TEXT(f"{name} is empty")
     if len(text) > chars_max:
@@ -125,7 +130,7 @@ def require_text(
 
 
 def seal(readers: Sequence[bytes], text: codec.Wire) -> bytes:
-    """Seal a text to the owners of these X25519 keys. Raises ValueError where it is too long."""
+    """Encrypt a value for the holders of these X25519 keys. Raises ValueError if it is too large."""
     once = list(dict.fromkeys(readers))
     key = random(boxes.CIPHER_KEY_BYTES)
     keys = b"".join(boxes.seal_to(reader, key) for reader in once)
@@ -133,7 +138,7 @@ def seal(readers: Sequence[bytes], text: codec.Wire) -> bytes:
 
 
 def unseal(wallet: Wallet, sealed: bytes, kind: type[_W]) -> _W:
-    """What `seal` sealed, as one of its readers. Raises Refused `trials.unreadable`, `codec.newer_version`."""
+    """Decrypt a value as one of its readers. Raises `trials.unreadable` or `codec.newer_version`."""
     count = sealed[0] if sealed else 0
     text = sealed[1 + count * KEY_BOX_BYTES :]
     for reader in range(min(count, READERS_MAX)):
@@ -142,7 +147,7 @@ def unseal(wallet: Wallet, sealed: bytes, kind: type[_W]) -> _W:
             key = boxes.open_sealed(wallet.encryption, sealed[start : start + KEY_BOX_BYTES])
             break
     else:
-        raise UNREADABLE("it is sealed to others")
+        raise UNREADABLE("it was not encrypted for this wallet")
     try:
         return texts.unseal(key, text, kind, KINDS[kind])
     except ValueError as error:

@@ -1,6 +1,6 @@
-"""A public draw, as RFC 3797 has it: which sites or participants a monitor visits, so that nobody can have chosen them.
+"""Publicly verifiable random selection, for example of the sites or participants that a monitor visits.
 
-The sources are numbers that nobody knows beforehand and everybody finds afterwards, such as a lottery's.
+The sources are numbers that are unpredictable beforehand and public afterwards, such as lottery results.
 
 Source: RFC 3797, sections 4 and 6.
 """
@@ -14,12 +14,12 @@ _INDEX_BYTES = 2
 
 
 def key_of(sources: Sequence[Sequence[int]]) -> bytes:
-    """What the sources make together: each sorted, every number with a full stop, ended by a slash."""
+    """Build the RFC 3797 key: each source sorted, with a full stop after each number and a final slash."""
     return "".join("".join(f"{one}." for one in sorted(source)) + "/" for source in sources).encode()
 
 
 def draw(among: int, chosen: int, sources: Sequence[Sequence[int]]) -> list[tuple[str, int]]:
-    """So many of the numbers from 1 to `among`, in the order in which they were drawn, each with its digest."""
+    """Select `chosen` numbers from 1 to `among`, and return each with its digest in selection order."""
     left = list(range(1, among + 1))
     key, found = key_of(sources), []
     for number in range(min(chosen, among)):

@@ -1,7 +1,7 @@
-"""Entering data at a site: what the ledger cannot see is judged here, and once more by whoever reads it.
+"""Data entry at a site. The ledger cannot see the encrypted entries, so the site and each reader enforce the rules.
 
-Nobody's data is added after they left, without a consent that holds, or once they are of age and have not said so
-themselves. What was entered before can still be corrected, with a reason, until the lock.
+No data is added for a participant who has withdrawn, lacks valid consent, or has come of age without giving their
+own. Existing entries can be corrected, with a reason, until the data lock.
 """
 
 from __future__ import annotations
@@ -34,19 +34,19 @@ from consilium.client import (
 from consilium.contracts.api import DAY_MS, identity, is_quarter_day
 
 OWN_CONSENT_MS: Final = 400 * DAY_MS
-"""So long at least what somebody signed who came of age can be handed in."""
+"""The minimum time for which the signed consent of a participant who has come of age can be submitted."""
 RECENT_S: Final = 1.0
 
 
 class Recent:
-    """What the ledger said of one participant within the last second: an import does not ask again for each value."""
+    """A one-second cache of one participant's ledger state, so that an import does not query it for every value."""
 
     def __init__(self) -> None:
         self._said: dict[bytes, tuple[participants.Participant, Course, int]] = {}
         self._until_s = 0.0
 
     async def of(self, session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
-        """The participant, their trial's course, and the time. Raises Refused `trials.not_yours`, `trials.locked`."""
+        """Return the participant, the trial's progress and the time. Raises `trials.not_yours` or `trials.locked`."""
         if participant not in self._said or monotonic_s() >= self._until_s:
             self._said = {participant: await _own(session, participant)}
             self._until_s = monotonic_s() + RECENT_S
@@ -64,8 +64,11 @@ async def enter(
     signer: Wallet | None = None,
     recent: Recent | None = None,
 ) -> Entry:
-    """Write down a value of a participant. `by` is who enters it, `signer` their wallet, where they sign. Raises
-    Refused `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age`, `trials.entered_already`."""
+    """Add a participant's value to the site's log. `by` names who enters it, and `signer` optionally signs it.
+
+    Raises:
+        Refused: `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age` or `trials.entered_already`.
+    """
     one, course, now_ms = await (recent or Recent()).of(session, participant)
     participants.require_taking_part(one, course, now_ms)
     require_own_consent(book, participant, now_ms)
@@ -84,10 +87,13 @@ async def correct(
     signer: Wallet | None = None,
     recent: Recent | None = None,
 ) -> Entry:
-    """Correct an entry, which stays; the same correction twice counts once. Raises Refused
-    `trials.no_reason`, `trials.locked`, `trials.broken_trail`."""
+    """Add a correction and keep the original entry. Repeating the same correction has no effect.
+
+    Raises:
+        Refused: `trials.no_reason`, `trials.locked` or `trials.broken_trail`.
+    """
     if not 0 < number <= len(book.entries):
-        raise BROKEN_TRAIL(f"there are {len(book.entries)} entries, and no {number}")
+        raise BROKEN_TRAIL(f"there is no entry {number}; the log has {len(book.entries)}")
     before = book.entries[number - 1]
     _, _, now_ms = await (recent or Recent()).of(session, before.participant)
     last = book.standing[before.participant, before.what]
@@ -109,16 +115,20 @@ async def correct(
 async def grown(
     session: Session, book: Book, participant: bytes, *, by: str, form: int | None = None
 ) -> Slip:
-    """Let somebody who came of age consent in person to the form in force. Returns the slip that is theirs alone. It
-    speaks on the ledger once `own_consent` is handed in: with those of others, on a quarter day, so that no date there
-    tells a birthday. `form` is the version that they signed. Raises Refused `trials.locked`, `trials.left`,
-    `trials.form_over`, `trials.not_of_age`."""
+    """Record the own consent of a participant who has come of age, and return their new key.
+
+    The key becomes valid on the ledger when `own_consent` is submitted. Submit those together on the first day of a
+    quarter, so that no date reveals a birthday. `form` is the version that they signed.
+
+    Raises:
+        Refused: `trials.locked`, `trials.left`, `trials.form_over` or `trials.not_of_age`.
+    """
     one, course, now_ms = await _own(session, participant)
     if one.state == "left":
         raise participants.LEFT(f"at {one.since_ms} ms")
     person = book.people.get(participant)
     if person is None or person.of_age_ms is None:
-        raise NOT_OF_AGE("the book has no day on which they come of age")
+        raise NOT_OF_AGE("the site's log has no date on which they come of age")
     if now_ms < person.of_age_ms:
         raise NOT_OF_AGE(f"{person.name} comes of age at {person.of_age_ms} ms")
     version = queries.form_to_sign(course, form, now_ms)
@@ -137,7 +147,10 @@ async def grown(
 
 
 def _quarter_day_after(time_ms: int) -> int:
-    """The end of what is signed stands on the ledger: a fixed time after the birthday would tell it."""
+    """Return the next first day of a quarter.
+
+    A signature's expiry is public, and a fixed offset would reveal a birthday.
+    """
     day_ms = time_ms - time_ms % DAY_MS + DAY_MS
     while not is_quarter_day(day_ms):
         day_ms += DAY_MS
@@ -145,7 +158,7 @@ def _quarter_day_after(time_ms: int) -> int:
 
 
 def own_consent(book: Book, participant: bytes) -> Carried[participants.Consent]:
-    """What somebody signed who came of age. Raises Refused `trials.no_consent`."""
+    """Return the signed consent of a participant who has come of age. Raises `trials.no_consent` if there is none."""
     found = [one for one in book.entries if (one.participant, one.what) == (participant, OWN_CONSENT)]
     if not found:
         raise participants.NO_CONSENT(f"{participant.hex()} has not consented in person")
@@ -153,7 +166,7 @@ def own_consent(book: Book, participant: bytes) -> Carried[participants.Consent]
 
 
 def require_own_consent(book: Book, participant: bytes, now_ms: int) -> None:
-    """That nobody who is of age goes on with a parent's consent alone. Raises Refused `trials.of_age`."""
+    """Raise `trials.of_age` if a participant has come of age and has only a parent's consent."""
     person = book.people.get(participant)
     if person is None or person.of_age_ms is None or now_ms < person.of_age_ms:
         return
@@ -162,7 +175,7 @@ def require_own_consent(book: Book, participant: bytes, now_ms: int) -> None:
 
 
 async def _own(session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
-    """A participant of this site, their trial's course while its data is open, and the time."""
+    """Return a participant of this site, the progress of their unlocked trial, and the current block time."""
     one = await queries.participant(session, participant)
     if one.site != session.identity:
         raise NOT_YOURS(f"their site is {one.site.hex()}")
@@ -173,7 +186,7 @@ async def _own(session: Session, participant: bytes) -> tuple[participants.Parti
 
 
 def _require_new(book: Book, participant: bytes, what: str) -> None:
-    """A second value beside the first would count twice, and change what stands without a reason."""
+    """Reject a second entry for the same item, which would count twice and change the value without a reason."""
     if what == OWN_CONSENT:
         raise BAD_TEXT(f"`{what}` is written by `consilium trials grown`: give the value another name")
     known = book.standing.get((participant, what))
@@ -203,8 +216,12 @@ async def _add(
 
 
 async def read(session: Session, trial: bytes, site: bytes, clients: Sequence[RpcClient] = ()) -> list[Entry]:
-    """All data of a site, as sponsor, monitor or the site itself: held against what the ledger has of it. Raises
-    Refused `trials.broken_trail`, `trials.no_reason` (by the reader), `letters.*`, `trials.unreadable`."""
+    """Fetch and verify all of a site's data against the ledger, as the sponsor, a monitor or the site itself.
+
+    Raises:
+        Refused: `trials.broken_trail`, `trials.no_reason` (detected by the reader), `letters.*` or
+            `trials.unreadable`.
+    """
     found: list[Entry] = []
     for number, batch in enumerate(await queries.batches(session, trial, site), start=1):
         place = trial + site + place_of(number)
@@ -212,9 +229,11 @@ async def read(session: Session, trial: bytes, site: bytes, clients: Sequence[Rp
         entries = unseal(session.wallet, sealed, DataText).entries
         with reading():
             if audit_trail.root(entries) != batch.root or len(entries) != batch.entries:
-                raise BROKEN_TRAIL(f"batch {number} is not the one that was entered")
+                raise BROKEN_TRAIL(f"batch {number} does not match its record on the ledger")
             if sum(one.of is not None for one in entries) != batch.corrections:
-                raise BROKEN_TRAIL(f"batch {number} has not as many corrections as the ledger says")
+                raise BROKEN_TRAIL(
+                    f"batch {number} has a different number of corrections than the ledger records"
+                )
             for one in entries:
                 audit_trail.require_next(found, one)
                 found.append(one)
@@ -224,7 +243,7 @@ async def read(session: Session, trial: bytes, site: bytes, clients: Sequence[Rp
 
 
 async def _require_staff(session: Session, site: bytes, entries: Sequence[Entry]) -> None:
-    """Whoever signed was of the site, and their key spoke for them then. Raises Refused `trials.broken_trail`."""
+    """Raise `trials.broken_trail` unless each signature is by the site's staff, with a key that was valid then."""
     keys = list(dict.fromkeys(one.key for one in entries if one.key is not None))
     known = dict(zip(keys, await session.states(identity.KEYS, keys) if keys else (), strict=True))
     people = list(dict.fromkeys(one.identity for one in known.values() if one is not None))
@@ -235,7 +254,7 @@ async def _require_staff(session: Session, site: bytes, entries: Sequence[Entry]
         if one.key is not None and (
             entry is None or entry.identity not in staff or not _spoke(entry, one.at_ms)
         ):
-            raise BROKEN_TRAIL(f"entry {one.number} was signed by nobody of the site")
+            raise BROKEN_TRAIL(f"entry {one.number} was not signed with a valid key of the site's staff")
 
 
 def _spoke(entry: identity.KeyEntry, at_ms: int) -> bool:

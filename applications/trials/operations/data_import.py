@@ -1,7 +1,6 @@
-"""Data of another system, taken into a site's book: what is new is entered, what differs is a correction, with its
-reason.
+"""Import another system's data into a site's log. New values are added, and changed ones become corrections.
 
-The same file again changes nothing. A value that cannot be taken is told with its place, and the others go on.
+Importing the same file again changes nothing. A rejected value is reported and does not stop the others.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from consilium.ledger.api import Refused
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """What became of a value: `entry` is None where it was known already, or refused."""
+    """The result of importing one value. `entry` is None if it was already recorded or was rejected."""
 
     item: Item
     entry: Entry | None = None
@@ -31,8 +30,8 @@ class Taken:
 
 
 async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Taken]:
-    """Take values, each of a participant whom the book has by the system's name for them, or by their id."""
-    # In a spreadsheet `Pain` is the `pain` of last week: as a value of its own it would need no reason to differ.
+    """Import values, matching each subject to a participant in the site's log by name or id."""
+    # Match spreadsheet names case-insensitively, or `Pain` could differ from `pain` without needing a reason.
     called = {what.casefold(): what for _, what in book.standing}
     told = [
         one if one.study else replace(one, what=called.setdefault(one.what.casefold(), one.what))
@@ -62,10 +61,10 @@ async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Take
 
 
 async def _take(session: Session, book: Book, item: Item, recent: data_entry.Recent) -> Entry | None:
-    """One value. Raises Refused as `entering.enter` and `entering.correct`, `trials.unknown`."""
+    """Import one value. Raises `trials.unknown`, or the errors of `data_entry.enter` and `data_entry.correct`."""
     who = _whose(book, item)
     if who is None:
-        raise UNKNOWN(f"subject {item.subject!r} is nobody in {book.path}")
+        raise UNKNOWN(f"subject {item.subject!r} is not a participant in {book.path}")
     before, value = book.standing.get((who, item.what)), _value(item)
     if value == ("" if before is None else before.value):
         return None
@@ -84,8 +83,11 @@ def _whose(book: Book, item: Item) -> bytes | None:
 
 
 def _was_taken(trail: deque[Entry], item: Item, *, is_last: bool) -> bool:
-    """A file with an audit trail tells values that were corrected since: they are known, and do not come back. It uses
-    up the book's `trail` as far as that value. The file's last word on a value is known only by its time stamp."""
+    """Return whether a value is already in the item's `trail`, and consume the trail up to it.
+
+    A file with an audit trail repeats values that have since been corrected, and they must not be restored. The
+    file's final value for an item is recognised only by its timestamp.
+    """
     for place, entry in enumerate(trail):
         is_same = bool(item.at) and entry.by == _by(item)
         if entry.value == _value(item) and (is_same or (not is_last and item.reason in ("", entry.reason))):
@@ -96,14 +98,14 @@ def _was_taken(trail: deque[Entry], item: Item, *, is_last: bool) -> bool:
 
 
 def _parts(book: Book, who: bytes | None, item: Item) -> Iterator[Item]:
-    """Removing a subject, an event, a form or a group removes each value in it."""
+    """Expand the removal of a subject, event, form or group into a removal of each of its values."""
     if not item.is_whole or who is None:
         yield item
         return
     within = f"{item.what}/" if item.what else ""
     inside = [one for one in book.entries if one.participant == who and one.what.startswith(within)]
     if item.at and any(not one.value and one.by == _by(item) for one in inside):
-        return  # it was taken before, and what stands there now was entered since
+        return  # this removal was imported before, and the current values were entered later
     for what in dict.fromkeys(one.what for one in inside if one.what != OWN_CONSENT):
         yield replace(item, what=what, is_whole=False)
 

@@ -1,12 +1,11 @@
-"""An emergency desk: it opens the blind of one participant at once, without a node or a block, and enters it
-afterwards.
+"""Emergency unblinding of one participant, which works offline and is recorded on the ledger afterwards.
 
-    await stock(session, trial, folder)                      # every night, say
+    await stock(session, trial, folder)    # regularly, for example every night
     arm = open_now(folder, wallet, participant, "overdose: the antidote depends on the arm", now_ms)
-    await client.unblind(session, folder)                    # when there is time
+    await client.unblind(session, folder)  # after the emergency
 
-The folder has sealed letters, which the desk's wallet alone opens. Each opening stands in its log before the arm is
-told.
+The folder holds allocations that only the emergency service's wallet can decrypt. Each unblinding is logged before
+the arm is returned.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ COPY_BYTES_MAX: Final = 2 * private_data.LETTER_BYTES_MAX
 
 
 class Copy(codec.Wire, frozen=True):
-    """What is needed to open one participant's blind, with the committee's key, for whom the reason is sealed."""
+    """An offline copy of one encrypted allocation, with the ethics committee's key for encrypting the reason."""
 
     trial: Trial
     root: codec.Bytes32
@@ -45,7 +44,7 @@ class Copy(codec.Wire, frozen=True):
 
 
 class Opening(msgspec.Struct, frozen=True):
-    """A line of the log."""
+    """One unblinding in the local log."""
 
     participant: bytes
     hour_ms: int
@@ -53,8 +52,7 @@ class Opening(msgspec.Struct, frozen=True):
 
 
 async def stock(session: Session, trial: bytes, folder: Path, clients: Sequence[RpcClient] = ()) -> int:
-    """Copy what the desk needs of everybody who was randomised since the last time. Returns how many are new. Raises
-    Refused `letters.*`."""
+    """Copy all new allocations to the emergency folder and return their number. Raises `letters.*` errors."""
     known = await queries.look(session, trial)
     committee = await session.identity_of(known.trial.committee)
     await asyncio.to_thread(folder.mkdir, parents=True, exist_ok=True)
@@ -71,32 +69,38 @@ async def stock(session: Session, trial: bytes, folder: Path, clients: Sequence[
 
 
 def open_now(folder: Path, wallet: Wallet, participant: bytes, reason: str, now_ms: int) -> ArmText:
-    """What a participant got, here and now. Raises Refused `trials.no_reason`, `trials.unknown` for somebody of whom
-    the folder has nothing, `trials.unreadable`."""
+    """Log an unblinding and return the participant's allocation, without using the network.
+
+    Raises:
+        Refused: `trials.no_reason`, `trials.unknown` if the folder lacks the participant, or `trials.unreadable`.
+    """
     if not reason.strip():
         raise NO_REASON("say in a few words what the emergency is")
     path = folder / f"{participant.hex()}.arm"
     if not path.is_file():
         raise UNKNOWN(
-            f"{folder} has nothing of {participant.hex()}: `consilium trials stock` copies who is new"
+            f"{folder} has no allocation for {participant.hex()}: `consilium trials stock` copies new ones"
         )
     copy = codec.decode(read_bounded(path, COPY_BYTES_MAX), Copy, COPY_BYTES_MAX)
     found = unblinded.read_arm(wallet, copy.sealed, participant, copy.trial, copy.root)
-    # In an emergency a reason that is too long is cut, not refused.
+    # In an emergency, a reason that is too long is truncated instead of rejected.
     said = reason.strip()[:REASON_CHARS_MAX].encode(errors="replace").decode()
     sealed = seal([copy.committee_key, wallet.encryption_public], ReasonText(said))
     opening = Opening(participant, now_ms // HOUR_MS * HOUR_MS, sealed)
     descriptor = os.open(folder / LOG, os.O_WRONLY | os.O_CREAT | os.O_APPEND, SECRET_MODE)
     with os.fdopen(descriptor, "ab") as log:
-        log.write(b"\n" + msgspec.json.encode(opening) + b"\n")  # after what a crash left of the last one
+        # start a new line in case a crash left a partial one
+        log.write(b"\n" + msgspec.json.encode(opening) + b"\n")
         log.flush()
         os.fsync(log.fileno())
     return found
 
 
 def openings(folder: Path) -> list[Opening]:
-    """What the log has, each participant once: the first opening counts. An arm whose line a crash broke
-    off was not told. Raises Refused `trials.unknown` where there is no such folder."""
+    """Return each participant's first logged unblinding. Raises `trials.unknown` if the folder does not exist.
+
+    A line truncated by a crash is skipped, because its arm was never disclosed.
+    """
     if not folder.is_dir():
         raise UNKNOWN(f"there is no folder {folder}: name the one that `consilium trials open` used")
     path = folder / LOG

@@ -1,8 +1,8 @@
-"""One person once: by the tag of an official number, which several custodians make together for one trial.
+"""Detect duplicate enrolment with a per-trial OPRF tag of a national identifier, computed jointly by custodians.
 
-The number stays on this computer, and each question is logged and limited where it is asked. A tag finds whoever was
-enrolled with that very number. So there are two answers: *enrolled*, and *not known to be enrolled*: somebody may have
-come with another number, or with none.
+The identifier never leaves this computer, and custodians log and rate-limit each request. A tag matches only the
+same identifier, so the result is *enrolled* or *not known to be enrolled*: a person may have used another
+identifier, or none.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from consilium.contracts.api import DAY_MS
 from consilium.formats import OfficialNumber
 
 Tagger = Callable[[bytes], Awaitable[bytes]]
-"""Gives a person's tag for a trial (32 bytes)."""
+"""Returns a person's 32-byte tag for a trial."""
 
 
 def tagger(session: Session, number: OfficialNumber, members: Sequence[Member]) -> Tagger:
-    """Tags of an official number, made by `members`. It raises Refused as `patients.tag`."""
+    """Return a function that has `members` compute an identifier's tags. It raises the errors of `patients.tag`."""
 
     async def tag(trial: bytes) -> bytes:
         made, _ = await patients.tag(session, number, members, f"trials/{trial.hex()}")
@@ -32,13 +32,16 @@ def tagger(session: Session, number: OfficialNumber, members: Sequence[Member]) 
 
 
 async def enrolled(session: Session, trial: bytes, tag: Tagger) -> Participant | None:
-    """Who was enrolled in a trial with this number; None where nobody is known to be."""
+    """Return the participant enrolled in a trial with this identifier, or None if there is no match."""
     found = await session.state(TAGS, trial, await tag(trial))
     return None if found is None else await session.state(PARTICIPANTS, found.participant)
 
 
 async def excluding(session: Session, which: bytes, known: Trial) -> list[Apart]:
-    """The trials that this one names, and running ones that name it: a trial cannot name those that begin later."""
+    """Return the trials that this one excludes, and unlocked trials that exclude it.
+
+    Both directions are needed, because a trial cannot name trials that start later.
+    """
     others = await queries.subjects(session, None, BEGUN.name, 0)
     named = {one.trial for one in known.apart}
     found = list(known.apart)
@@ -53,12 +56,14 @@ async def excluding(session: Session, which: bytes, known: Trial) -> list[Apart]
 async def require_apart(
     session: Session, others: Sequence[Apart], tag: Tagger, time_ms: int, *, before_ms: int | None = None
 ) -> None:
-    """That the person is not known to be in one of these trials; with `before_ms`, that they did not come into it
-    before then. A trial whose data is locked is over for all who were still in it. Raises Refused
-    `trials.elsewhere`."""
+    """Raise `trials.elsewhere` if the person is known to be in one of these trials or in its washout period.
+
+    With `before_ms`, later enrolments are ignored. A data lock ends participation for everyone who is still in that
+    trial.
+    """
     for apart in others:
         course = await queries.course(session, apart.trial)
-        # Questions for tags are limited: none is spent on a trial that nobody has joined.
+        # Tag requests are rate-limited, so skip a trial without participants.
         other = await enrolled(session, apart.trial, tag) if course.enrolled else None
         if other is None or (before_ms is not None and other.since_ms > before_ms):
             continue

@@ -1,5 +1,4 @@
-"""What a sponsor publishes of its trials: forms of consent, registrations, reports, whom it looks for. Each kind has
-one name, and versions."""
+"""Publish a sponsor's consent forms, registrations, reports and eligibility criteria, with one name per type."""
 
 from __future__ import annotations
 
@@ -16,8 +15,7 @@ PROTOCOL: Final = "trials.protocol"
 
 
 async def publish(session: Session, kind: Kind, content: bytes, media_type: MediaType) -> bytes:
-    """The digest of a published file (32 bytes). What was published last is not published again. Raises Refused
-    `documents.*`."""
+    """Publish a file, unless it equals the latest version, and return its digest. Raises `documents.*` errors."""
     attempt = partial(_publish, session, f"trials.{kind}", content, media_type)
     return await CONFLICT.call(attempt, "documents.not_newer")
 
@@ -35,7 +33,7 @@ async def _publish(session: Session, name: str, content: bytes, media_type: Medi
 
 
 def protocol_digest(sponsor: bytes, version: int, media_type: MediaType, content: bytes) -> bytes:
-    """What stands for a protocol that nobody has published (32 bytes): the digest that it has once somebody does."""
+    """Return the 32-byte digest that an unpublished protocol will have if it is published."""
     return documents.document_digest(sponsor, PROTOCOL, version, media_type, content)
 
 

@@ -1,4 +1,4 @@
-"""A trial as it stands: what the ledger knows of it, from any node."""
+"""Query a trial's public state on the ledger, from any node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consilium.ledger.api import Refused
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A trial, how far it is, and its sites by their ids."""
+    """A trial with its progress and its sites, keyed by id."""
 
     id: bytes
     trial: Trial
@@ -26,8 +26,10 @@ class Known:
 
     @property
     def registered_after_days(self) -> int | None:
-        """How many days after the first enrolment the trial was registered, by the calendar; below zero: before it.
-        None where one of both has not happened."""
+        """Calendar days from the first enrolment to registration, negative if registered earlier.
+
+        None until both have happened.
+        """
         first_ms, registered_ms = self.course.first_enrolled_ms, self.course.registered_ms
         return (
             None
@@ -37,7 +39,7 @@ class Known:
 
 
 async def look(session: Session, which: bytes) -> Known:
-    """Raises Refused `trials.unknown`."""
+    """Return a trial with its progress and sites. Raises `trials.unknown` if it does not exist."""
     found = await session.state(trial.TRIALS, which)
     if found is None:
         raise trial.UNKNOWN(which.hex())
@@ -47,12 +49,12 @@ async def look(session: Session, which: bytes) -> Known:
 
 
 async def course(session: Session, which: bytes) -> Course:
-    """How far a trial is."""
+    """Return a trial's progress."""
     return await session.state(trial.COURSES, which) or Course()
 
 
 def form_to_sign(known: Course, named: int | None, time_ms: int) -> int:
-    """The version that somebody names, or else the one in force. Raises Refused as `papers.require_form`."""
+    """Return the named consent form version, or else the current one. Raises as `documents.require_form`."""
     current = documents.in_force(known, time_ms)
     form = named or (current.form if current else 1)
     documents.require_form(known, form, time_ms)
@@ -60,19 +62,22 @@ def form_to_sign(known: Course, named: int | None, time_ms: int) -> int:
 
 
 async def people(session: Session, which: bytes) -> dict[bytes, Participant]:
-    """Everybody who ever consented, by their ids, in the order in which they did. Raises Refused `rpc.behind` where the
-    node's chain began after some of them."""
+    """Return every participant who ever consented, keyed by id in order of consent.
+
+    Raises:
+        Refused: `rpc.behind` if the node's history starts after some of them.
+    """
     ids = await subjects(session, which, participants.CONSENTED.name, 0)
     found = await session.states(participants.PARTICIPANTS, ids) if ids else []
     known = {one: each for one, each in zip(ids, found, strict=True) if each is not None}
     placed = sum(one.place is not None for one in known.values())
     if placed < (await course(session, which)).randomised:
-        raise Refused("rpc.behind", "this node does not know the whole history: ask another")
+        raise Refused("rpc.behind", "this node does not have the whole history: use another node")
     return known
 
 
 async def participant(session: Session, who: bytes) -> Participant:
-    """Raises Refused `trials.no_consent`."""
+    """Return a participant. Raises `trials.no_consent` if they never consented."""
     found = await session.state(participants.PARTICIPANTS, who)
     if found is None:
         raise participants.NO_CONSENT(f"{who.hex()} has signed nothing")
@@ -80,26 +85,26 @@ async def participant(session: Session, who: bytes) -> Participant:
 
 
 async def speaker(session: Session, own: Slip) -> tuple[bytes, Participant]:
-    """For whom a slip speaks, also where it took the place of an earlier one. Raises Refused `trials.no_consent`."""
+    """Return the participant that an original or replacement key belongs to. Raises `trials.no_consent`."""
     later = await session.state(participants.SPEAKERS, own.participant)
     who = own.participant if later is None else later.participant
     return who, await participant(session, who)
 
 
 async def batches(session: Session, which: bytes, site: bytes) -> list[TrialBatch]:
-    """A site's data, as the ledger has it. Raises Refused `trials.unknown`, `rpc.behind`."""
+    """Return the ledger's records of a site's data batches. Raises `trials.unknown` or `rpc.behind`."""
     known = await session.state(trial.SITES, which, site)
     if known is None:
-        raise trial.UNKNOWN(f"{site.hex()} is no site")
+        raise trial.UNKNOWN(f"{site.hex()} is not a site of this trial")
     keys = [data.BATCHES.key(which, site, place_of(number + 1)) for number in range(known.batches)]
     found = await session.rpc.states(keys) if keys else []
     if None in found:
-        raise Refused("rpc.behind", "the node answered of two heights")
+        raise Refused("rpc.behind", "the node answered from two different heights")
     return [data.BATCHES.decode(one) for one in found if one is not None]
 
 
 async def forms(session: Session, which: bytes) -> dict[int, documents.TrialPaper]:
-    """All versions of the form, by their numbers."""
+    """Return all versions of the consent form, keyed by number."""
     count = (await course(session, which)).drafts
     found = [
         await session.state(documents.PAPERS, *documents.paper_key(which, "form", one + 1))
@@ -109,31 +114,31 @@ async def forms(session: Session, which: bytes) -> dict[int, documents.TrialPape
 
 
 async def registrations(session: Session, which: bytes) -> list[documents.TrialRegistration]:
-    """What was registered, in the order of time."""
+    """Return a trial's registrations in chronological order."""
     count = (await course(session, which)).registrations
     found = [await session.state(documents.REGISTRATIONS, which, place_of(one + 1)) for one in range(count)]
     return [one for one in found if one is not None]
 
 
 async def reactions(session: Session, which: bytes) -> dict[bytes, Reaction]:
-    """Reactions of which the sponsor learnt, by their ids."""
+    """Return the adverse reactions that the sponsor recorded, keyed by id."""
     ids = await subjects(session, which, data.ALERTED.name, 0)
     found = await session.states(data.REACTIONS, ids) if ids else []
     return {one: each for one, each in zip(ids, found, strict=True) if each is not None}
 
 
 async def seeds(session: Session, known: Trial, which: bytes) -> list[randomisation.TrialSeed]:
-    """The seeds that are committed, in the order in which the trial names who gives them."""
+    """Return the seed commitments in provider order. Raises `trials.unknown` if one is missing."""
     seeders = trial.drawing_of(known).seeders
     found = [await session.state(randomisation.SEEDS, which, one) for one in seeders]
     missing = [one for one, each in zip(seeders, found, strict=True) if each is None]
     if missing:
-        raise trial.UNKNOWN(f"no seed of {missing[0].hex()} yet")
+        raise trial.UNKNOWN(f"{missing[0].hex()} has not committed a seed yet")
     return [one for one in found if one is not None]
 
 
 async def subjects(session: Session, which: bytes | None, kind: str, place: int) -> list[bytes]:
-    """The subject at a place of all events of a kind about a trial or an institution, or about any; each once."""
+    """Return the distinct subjects at index `place` of all `kind` events about `which`, or about anything if None."""
     after = await first_position(session.rpc)
     found: dict[bytes, None] = {}
     async for item in events_of(session.rpc, (kind,), which, after):

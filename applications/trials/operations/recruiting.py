@@ -1,12 +1,11 @@
-"""Looking for people in an institution's own charts, and asking them without naming one.
+"""Screen an institution's own charts for eligible patients, and invite them anonymously.
 
-An institution reads the charts of who lets it ask about trials: it asks the ledger for each, every time anew, with the
-purpose `CLINTRCH`. Whoever permits research (`HRESCH`) permits that too.
+For every screening, the institution requests access to each chart from the ledger with the purpose `CLINTRCH`.
+Consent to research (`HRESCH`) includes that purpose.
 
-    letter = PLACES_MAX times: a secret (16 bytes), sealed to a patient's wallet, or to nobody
-
-Each place looks alike, so the letter tells nobody who is asked, nor how many. A patient's program fetches it with a key
-that everybody can make, and tries every place. With the secret the patient answers.
+An invitation has PLACES_MAX slots. Each is a 16-byte secret encrypted for a patient's wallet or for a discarded
+key. The slots look alike, so the invitation reveals neither who is invited nor how many. A patient's client fetches
+it with a publicly derivable key and tries every slot. The patient signs their answer with the secret.
 """
 
 from __future__ import annotations
@@ -47,17 +46,17 @@ from consilium.ledger.api import Refused, SigningKey, Tag
 
 ASKING: Final = "CLINTRCH"
 PLACES_MAX: Final = 512
-"""In a letter. Who asks more people sends another one."""
+"""The number of slots in an invitation. More patients need another invitation."""
 PLACE_BYTES: Final = secret_codes.SECRET_BYTES + boxes.BOX_OVERHEAD_BYTES
 NOT_HERE: Final = ("letters.not_here", "letters.not_named", "letters.not_yours")
-"""A letter that is on its way, or over."""
+"""The error codes for private data that has not arrived yet or has expired."""
 
 _OPEN: Final = Tag("consilium/trials/invitation/1")
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """Whom a trial looks for, as it is published."""
+    """A trial's published eligibility criteria."""
 
     document: bytes
     trial: bytes
@@ -66,7 +65,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Invited:
-    """That somebody is asked. `said` is what they answered, if they did."""
+    """An invitation as its patient sees it. `said` is their answer, if any."""
 
     id: bytes
     about: Invitation
@@ -75,34 +74,37 @@ class Invited:
     said: Willing | None
 
     def says_yes(self, time_ms: int) -> bool:
-        """Whether a yes stands, which can be taken back."""
+        """Return whether the patient has a current acceptance, which they can still withdraw."""
         return self.said is not None and self.said.sealed is not None and time_ms < self.said.until_ms
 
 
 @dataclass(frozen=True, slots=True)
 class Volunteer:
-    """Somebody who said yes. `reach` is None while their letter is on its way."""
+    """A patient who accepted an invitation. `reach` is None until their contact details arrive."""
 
     id: bytes
     asked_by: bytes
     reach: str | None
 
 
-# --- who looks for people ---------------------------------------------------------------------------------------------
+# --- sponsors and sites -----------------------------------------------------------------------------------------------
 
 
 async def publish(session: Session, trial: bytes, raw: bytes) -> bytes:
-    """Publish whom a trial looks for, as its sponsor or a site. Returns the digest (32 bytes), by which others name it.
-    Raises Refused `trials.bad_criteria`, `trials.not_yours`, `trials.unknown`, `documents.*`."""
+    """Publish a trial's eligibility criteria, as its sponsor or a site, and return their 32-byte digest.
+
+    Raises:
+        Refused: `trials.bad_criteria`, `trials.not_yours`, `trials.unknown` or `documents.*`.
+    """
     criteria = msgspec.structs.replace(eligibility.read(raw), trial=trial.hex())
     known = await queries.look(session, trial)
     if session.identity not in (known.trial.owner, *sites_of(known)):
-        raise NOT_YOURS("the sponsor or a site says who may take part")
+        raise NOT_YOURS("only the sponsor or a site can publish eligibility criteria")
     return await publishing.publish(session, "call", msgspec.json.encode(criteria), "application/json")
 
 
 async def call_of(session: Session, document: bytes) -> Call:
-    """Raises Refused `trials.no_call`, `documents.*`."""
+    """Fetch and parse published eligibility criteria. Raises `trials.no_call` or `documents.*`."""
     about, raw = await documents.fetch(session.rpc, document)
     if about.name != recruitment.CALL:
         raise recruitment.NO_CALL(document.hex())
@@ -116,14 +118,14 @@ async def call_of(session: Session, document: bytes) -> Call:
 
 
 async def counts(session: Session, call: Call) -> dict[bytes, Fitting]:
-    """What institutions said of a call."""
+    """Return each institution's published count of eligible patients."""
     said = await queries.subjects(session, call.trial, recruitment.FITTING_COUNTED.name, 1)
     found = [await session.state(recruitment.FITTING, call.document, one) for one in said]
     return {one: each for one, each in zip(said, found, strict=True) if each is not None}
 
 
 async def volunteers(session: Session, trial: bytes) -> list[Volunteer]:
-    """Who said yes, for the session's institution as a site."""
+    """Return the patients whose current acceptance is addressed to the session's institution."""
     ids = await queries.subjects(session, trial, recruitment.ANSWERED.name, 0)
     found = await session.states(recruitment.WILLINGNESS, ids) if ids else []
     now_ms, told = await session.tip_ms(), []
@@ -146,12 +148,11 @@ async def _reach(session: Session, who: bytes) -> str | None:
     return unseal(session.wallet, sealed, ReachText).reach
 
 
-# --- who has patients -------------------------------------------------------------------------------------------------
+# --- institutions with patients ---------------------------------------------------------------------------------------
 
 
 async def fitting_patients(session: Session, call: Call, patients: Sequence[bytes]) -> list[bytes]:
-    """Who of these patients may take part, and lets this institution ask about trials. Raises Refused as
-    `read_patient`."""
+    """Return the patients who meet the criteria and permit screening by this institution. Chart errors propagate."""
     today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
 
     async def fits(patient: bytes) -> bool:
@@ -159,20 +160,23 @@ async def fitting_patients(session: Session, call: Call, patients: Sequence[byte
         return chart is not None and eligibility.fits(call.criteria, chart, today)
 
     once = list(dict.fromkeys(patients))
-    SystemRandom().shuffle(once)  # the order of a list is not for the chain
+    SystemRandom().shuffle(once)  # the order of access requests must not reveal the list's order
     found = await in_parts(once, fits)
     return [one for one, is_fit in zip(once, found, strict=True) if is_fit]
 
 
 def asked_before(book: Book) -> set[bytes]:
-    """Whom the institution has asked for the trial of this book."""
+    """Return the patients that the site's log shows as already invited to its trial."""
     newest = {one.invitation: one.people for one in book.asked}
     return {who for people in newest.values() for who in people}
 
 
 async def send_last(session: Session, trial: bytes, book: Book) -> None:
-    """Send the last letter of a trial's book, unless it was sent. If its call was withdrawn before that, nobody was
-    asked. Raises Refused as the ledger refuses, `letters.*`."""
+    """Send the last invitation in the site's log, unless it is already sent.
+
+    If its criteria were withdrawn first, its patients count as not invited. Raises the ledger's errors or
+    `letters.*`.
+    """
     if not book.asked:
         return
     last = book.asked[-1]
@@ -188,12 +192,12 @@ async def send_last(session: Session, trial: bytes, book: Book) -> None:
             await book.ask(msgspec.structs.replace(last, people=[]))
             return
     elif await session.tip_ms() >= known.until_ms:
-        return  # nobody reads it any more
+        return  # the invitation has expired
     await private_data.leave(session, (), recruitment.INVITATION_LETTER, last.invitation, last.sealed)
 
 
 async def letter_to(session: Session, patients: Sequence[bytes]) -> bytes:
-    """A letter to these patients, at most PLACES_MAX."""
+    """Build an encrypted invitation for at most PLACES_MAX patients."""
     keys = [(await session.identity_of(one)).encryption_key for one in patients]
     return await asyncio.to_thread(_letter, keys)
 
@@ -206,7 +210,7 @@ def _letter(keys: Sequence[bytes]) -> bytes:
 
 
 def opening_key(invitation: bytes) -> SigningKey:
-    """The key with which everybody gets an invitation's letter."""
+    """Derive the key with which anyone can fetch an invitation's encrypted slots."""
     return SigningKey(_OPEN.digest(invitation))
 
 
@@ -214,8 +218,13 @@ def opening_key(invitation: bytes) -> SigningKey:
 
 
 async def invitations(session: Session) -> list[Invited]:
-    """For which trials the session's patient is asked, or said yes, by the institution that manages the account, or by
-    the one whose node this is; for each trial once. Raises Refused `identity.unknown`, `rpc.*`."""
+    """Return the session patient's open or accepted invitations, at most one per trial.
+
+    Only invitations from their managing organisation and from this node's institution are searched.
+
+    Raises:
+        Refused: `identity.unknown` or `rpc.*`.
+    """
     own = (await session.identity_of(session.identity)).sponsor
     here = (await session.rpc.status()).get("institution")
     askers = dict.fromkeys(one for one in (own, bytes.fromhex(here) if here else None) if one)
@@ -234,7 +243,7 @@ async def invitations(session: Session) -> list[Invited]:
 
 
 async def invitation_to(session: Session, trial: bytes) -> Invited:
-    """The one for a trial. Raises Refused `trials.not_invited`."""
+    """Return the patient's invitation to a trial. Raises `trials.not_invited` if there is none."""
     found = next((one for one in await invitations(session) if one.about.trial == trial), None)
     if found is None:
         raise NOT_INVITED(trial.hex())
@@ -242,8 +251,10 @@ async def invitation_to(session: Session, trial: bytes) -> Invited:
 
 
 async def site_for(session: Session, about: Invitation, wanted: bytes | None = None) -> bytes:
-    """Which site is told of a yes: the one that is wanted, the institution that asked, who published the call, or else
-    the first. Raises Refused `trials.unknown` where there is none."""
+    """Choose the site that receives an acceptance. Raises `trials.unknown` if there is none.
+
+    The order of preference is `wanted`, the inviting institution, the criteria's publisher, then the first site.
+    """
     sites = sites_of(await queries.look(session, about.trial))
     publisher = (await documents.fetch(session.rpc, about.call))[0].publisher
     found = next((one for one in (wanted or about.owner, publisher, *sites) if one in sites), None)
@@ -253,12 +264,12 @@ async def site_for(session: Session, about: Invitation, wanted: bytes | None = N
 
 
 def sites_of(known: queries.Known) -> list[bytes]:
-    """The sites that still enrol people."""
+    """Return the sites that are open to enrolment."""
     return [one for one, site in known.sites.items() if site.ended_ms is None]
 
 
 async def _invited(session: Session, which: bytes, about: Invitation) -> Invited | None:
-    """Whether a letter has a place for the session's wallet."""
+    """Return the invitation if one of its slots decrypts with the session's wallet, otherwise None."""
     try:
         key = opening_key(which)
         letter = await private_data.fetch(session, (), recruitment.INVITATION_LETTER, which, key)

@@ -1,9 +1,9 @@
-"""Results by arm, for those who may see them: the monitors on the way, the sponsor once the arms are revealed.
+"""Descriptive results by arm, for the monitors during a trial and for the sponsor after unblinding.
 
     for row in await results.look(session, trial):
         print(row.what, row.arms)
 
-They are counts, means and ranges of what was entered, to look at; an analysis is its plan's matter.
+They are counts, means and ranges of the entered values, and do not replace the planned statistical analysis.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from consilium.client import Session, private_data
 
 PLACES: Final = Decimal("0.01")
 _THOUSANDS: Final = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")
-"""8,500 is eight and a half to some, and thousands to others: it gives no mean, unless other values tell."""
+"""Matches numbers such as 8,500, which may be 8.5 or 8500. They get no mean unless other values disambiguate them."""
 
 
 class Summary(NamedTuple):
-    """Of one arm: how many participants have the value, and of numbers the mean and the ends."""
+    """One arm's number of values for an item and, if they are numeric, their mean, minimum and maximum."""
 
     values: int
     mean: Decimal | None
@@ -37,17 +37,17 @@ class Summary(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A value, by arm."""
+    """The summaries of one data item, by arm."""
 
     what: str
     arms: dict[int, Summary]
 
 
 def summaries(values: Sequence[tuple[str, int, str]]) -> list[Row]:
-    """Of values, each with its arm."""
+    """Summarise tuples of item name, arm and value by item and arm."""
     found: dict[str, dict[int, list[str]]] = defaultdict(lambda: defaultdict(list))
     for what, arm, value in values:
-        if what != OWN_CONSENT and value.strip():  # what was removed is empty
+        if what != OWN_CONSENT and value.strip():  # a removed value is empty
             found[what][arm].append(value)
     return [
         Row(what, {arm: _summary(each) for arm, each in sorted(some.items())}) for what, some in found.items()
@@ -55,8 +55,12 @@ def summaries(values: Sequence[tuple[str, int, str]]) -> list[Row]:
 
 
 async def look(session: Session, trial: bytes) -> list[Row]:
-    """Results of all sites. Raises Refused `trials.unknown` where the session's institution is told no arms,
-    `trials.broken_trail`, `letters.*`."""
+    """Return the results of all sites by arm.
+
+    Raises:
+        Refused: `trials.unknown` if this institution has no access to the arms, `trials.broken_trail` or
+            `letters.*`.
+    """
     known = await queries.look(session, trial)
     if known.course.revealed_ms is not None:
         arms = (await unblinded.check(session, trial)).arms
@@ -73,7 +77,7 @@ async def _interim(session: Session, trial: bytes) -> dict[bytes, int]:
     known = await queries.look(session, trial)
     number = known.course.interims
     if not number or drawing_of(known.trial).monitors != session.identity:
-        raise UNKNOWN("the keeper has told no arms to this institution yet")
+        raise UNKNOWN("the unblinded statistician has not sent this institution any allocations")
     sealed = await private_data.fetch(session, (), INTERIM_LETTER, trial + place_of(number))
     strata = unseal(session.wallet, sealed, ArmsText).strata
     return {
@@ -94,7 +98,7 @@ def _summary(values: Sequence[str]) -> Summary:
 
 
 def _number(text: str) -> Decimal | None:
-    """Of what people type, with a comma or a point."""
+    """Parse a number with a decimal point or comma, or return None."""
     try:
         found = Decimal(text.strip().replace(",", "."))
     except InvalidOperation:

@@ -1,6 +1,6 @@
-"""What an ethics committee watches over: serious reactions with their due times, and why a blind was opened.
+"""Safety oversight for the ethics committee: serious adverse reactions, their deadlines and emergency unblindings.
 
-Everybody sees that they happened, and when. The texts are sealed: only those for whom they are meant get them.
+The events and their times are public. The reports and reasons are encrypted for their recipients.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 @dataclass(frozen=True, slots=True)
 class Safety:
-    """Reactions by their ids, and openings by participant. A text is None where it is for others, or not there yet."""
+    """Reactions by id and unblindings by participant. A text is None if it is for other readers or has not arrived."""
 
     reactions: dict[bytes, tuple[Reaction, str | None]]
     openings: dict[bytes, tuple[TrialOpening, str | None]]
 
 
 async def look(session: Session, trial: bytes) -> Safety:
-    """Raises Refused `trials.unknown`, `letters.*`, `trials.unreadable`."""
+    """Return a trial's reactions and unblindings. Raises `trials.unknown`, `letters.*` or `trials.unreadable`."""
     await queries.look(session, trial)
     found = Safety({}, {})
     for which, one in (await queries.reactions(session, trial)).items():
@@ -47,7 +47,7 @@ async def look(session: Session, trial: bytes) -> Safety:
 
 
 async def _read(session: Session, kind: LetterKind, place: bytes, digest: bytes, text: type[_W]) -> _W | None:
-    """One letter that has not arrived does not keep the others from being read."""
+    """Fetch and decrypt private data, or return None if it has not arrived, so that the rest can still be read."""
     try:
         return unseal(session.wallet, await private_data.fetch(session, (), kind, place, digest=digest), text)
     except Refused as refusal:

@@ -1,6 +1,7 @@
-"""What the keeper of the list does with it, and what those check who are told a place of it, or all of it afterwards.
+"""The unblinded statistician's use of the allocation list, and verification of single allocations or the whole list.
 
-The keeper keeps nothing: the list follows from two seeds, which lie sealed at the nodes until they are revealed.
+The statistician stores nothing. The list is derived from the two seeds, which the nodes hold encrypted until they
+are revealed.
 """
 
 from __future__ import annotations
@@ -27,8 +28,7 @@ _SEED = Tag("consilium/trials/own-seed/1")
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """A randomisation that was run again: the arm of each participant by their ids, and where it stood in the list, by
-    stratum and number."""
+    """A verified randomisation: each participant's arm, and their stratum and position in the list."""
 
     root: bytes
     arms: dict[bytes, int]
@@ -36,34 +36,36 @@ class Checked:
 
 
 def own_seed(wallet: Wallet, trial: bytes) -> bytes:
-    """The seed that an institution gives for a trial (32 bytes): it follows from the wallet, so nobody has to keep
-    it."""
+    """Derive an institution's 32-byte seed for a trial from its wallet, so that it need not be stored."""
     return _SEED.digest(wallet.root, trial)
 
 
 async def sealed_seed(
     session: Session, trial: bytes, seeder: bytes, clients: Sequence[RpcClient] = ()
 ) -> bytes:
-    """The seed of an institution, as the keeper. Raises Refused `letters.*`, `trials.unreadable`,
-    `trials.other_list`."""
+    """Fetch, decrypt and verify a provider's seed, as the unblinded statistician.
+
+    Raises:
+        Refused: `letters.*`, `trials.unreadable` or `trials.other_list`.
+    """
     sealed = await private_data.fetch(session, clients, SEED_LETTER, trial + seeder)
     seed = unseal(session.wallet, sealed, SeedText).seed
     known = await session.state(SEEDS, trial, seeder)
     if known is None or sha256(seed).digest() != known.commitment:
         with reading():
-            raise OTHER_LIST(f"{seeder.hex()} sealed another seed than it committed")
+            raise OTHER_LIST(f"the encrypted seed of {seeder.hex()} does not match its commitment")
     return seed
 
 
 async def own_list(session: Session, trial: bytes, clients: Sequence[RpcClient] = ()) -> ArmList:
-    """The list, as its keeper. Raises Refused as `sealed_seed`."""
+    """Derive the allocation list, as the unblinded statistician. Raises the errors of `sealed_seed`."""
     drawing = drawing_of((await queries.look(session, trial)).trial)
     seeds = [await sealed_seed(session, trial, one, clients) for one in drawing.seeders]
     return await asyncio.to_thread(allocation_list.make, seeds, drawing.design)
 
 
 def told(arms: ArmList, participant: bytes, one: Participant) -> ArmText:
-    """What the keeper tells of a participant who has a place."""
+    """Build a randomised participant's allocation with its Merkle proof."""
     stratum, place = one.stratum or 0, one.place or 0
     return ArmText(
         participant=participant,
@@ -76,7 +78,7 @@ def told(arms: ArmList, participant: bytes, one: Participant) -> ArmText:
 
 
 def until_now(arms: ArmList, people: dict[bytes, Participant]) -> ArmsText:
-    """The arms of the places that are taken."""
+    """Return the arms of all positions used so far."""
     taken = [0] * arms.design.strata
     for one in people.values():
         if one.place is not None:
@@ -85,8 +87,11 @@ def until_now(arms: ArmList, people: dict[bytes, Participant]) -> ArmsText:
 
 
 async def arm(session: Session, participant: bytes, clients: Sequence[RpcClient] = ()) -> ArmText:
-    """What a participant gets, as whoever is told it: held against the list's root. Raises Refused `letters.*`,
-    `trials.unreadable`, `trials.other_list`."""
+    """Fetch a participant's allocation as one of its recipients, and verify it against the list's root.
+
+    Raises:
+        Refused: `letters.*`, `trials.unreadable` or `trials.other_list`.
+    """
     one = await queries.participant(session, participant)
     known = await queries.look(session, one.trial)
     sealed = await private_data.fetch(session, clients, ASSIGNMENT, participant)
@@ -94,19 +99,23 @@ async def arm(session: Session, participant: bytes, clients: Sequence[RpcClient]
 
 
 def read_arm(wallet: Wallet, sealed: bytes, participant: bytes, known: Trial, root: bytes) -> ArmText:
-    """The same of a letter that is at hand."""
+    """Decrypt an allocation that is already fetched, and verify it against the list's root."""
     text = unseal(wallet, sealed, ArmText)
     design = drawing_of(known).design
     place = text.salt, text.stratum, text.place, text.arm, text.proof
     if text.participant != participant or not allocation_list.stands(root, design, *place):
         with reading():
-            raise OTHER_LIST(f"the arm of {participant.hex()} does not stand in the list")
+            raise OTHER_LIST(f"the arm of {participant.hex()} is not in the committed list")
     return text
 
 
 async def check(session: Session, trial: bytes) -> Checked:
-    """Run a randomisation again, once both seeds are revealed: from what everybody can read. Raises Refused
-    `trials.other_list` where list and seeds do not fit, `trials.not_ready` where a seed is missing."""
+    """Verify a randomisation by repeating it from the revealed seeds.
+
+    Raises:
+        Refused: `trials.other_list` if the committed list does not match, or `trials.not_ready` if a seed is
+            missing.
+    """
     known = await queries.look(session, trial)
     found = await queries.seeds(session, known.trial, trial)
     seeds = [one.seed for one in found if one.seed is not None]
@@ -114,7 +123,7 @@ async def check(session: Session, trial: bytes) -> Checked:
         raise NOT_READY(f"{len(found) - len(seeds)} of {len(found)} seeds are missing")
     arms = await asyncio.to_thread(allocation_list.make, seeds, drawing_of(known.trial).design)
     if arms.root != known.course.root:
-        raise OTHER_LIST("the keeper committed to another list than the one that follows from the seeds")
+        raise OTHER_LIST("the committed allocation list does not match the one derived from the seeds")
     people = await queries.people(session, trial)
     places = {who: (one.stratum or 0, one.place) for who, one in people.items() if one.place is not None}
     return Checked(arms.root, {who: arms.arms[one][place] for who, (one, place) in places.items()}, places)

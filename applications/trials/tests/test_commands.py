@@ -52,7 +52,7 @@ def test_a_site_learns_at_once_what_would_be_taken(monkeypatch: pytest.MonkeyPat
     """A name that nobody has, and an entry that is not there."""
     trial = "9f" * 16
     who = MemoryNode().run(site.app, "discharge", trial, "P01", status=1)
-    assert "nobody yet" in who["error"]["detail"]
+    assert "no participants yet" in who["error"]["detail"]
     entry = ("correct", trial, "3", "26", "--by", "Dr Lee")
     assert MemoryNode().run(site.app, *entry, status=1)["error"]["code"] == "trials.broken_trail"
 

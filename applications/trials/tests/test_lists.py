@@ -78,8 +78,8 @@ def test_published_lists_are_drawn_again(test_data: Path, name: str, told: str) 
         ({"blocks": [5]}, "multiple"),
         ({"blocks": [-4]}, "multiple"),
         ({"commitments": []}, "more seeds"),
-        ({"revealed_seeds": ["zz"]}, "no randomisation"),
-        ({"lists": 7}, "no randomisation"),
+        ({"revealed_seeds": ["zz"]}, "not a randomisation file"),
+        ({"lists": 7}, "not a randomisation file"),
         ({"lists": {"0": "A" * 20_000}}, "at most"),
     ],
 )

@@ -78,10 +78,10 @@ def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() ->
     assert eligibility.read(marked) == eligibility.read(raw())
     wrong = {
         b"age > 18": "Expecting value",
-        raw(who={}): "names nothing",
+        raw(who={}): "no inclusion criteria",
         raw(who={"sql": "1=1"}): "sql",
         raw(who={"sex": "both"}): "female, male",
-        raw(who={"age": {"from": 65, "below": 18}}): "nobody is from 65",
+        raw(who={"age": {"from": 65, "below": 18}}): "age range from 65",
         raw(who={"age": {"from": "18"}}): "age",
     }
     for given, told in wrong.items():

@@ -1,4 +1,4 @@
-"""`consilium vaccination`: certify, show and check vaccinations, in a few words each. Whoever checks needs no node."""
+"""The `consilium vaccination` commands that issue, show and check certificates. Checking needs no node."""
 
 from __future__ import annotations
 
@@ -43,27 +43,23 @@ app = group()
 
 CertificateArgument = Annotated[
     list[str],
-    argument(
-        "CERTIFICATE...", "Its file, or what a scanner read off its pictures: all of them, in any order."
-    ),
+    argument("CERTIFICATE...", "The certificate file, or the scanned text of all its QR codes in any order."),
 ]
 EntryOptions = Annotated[parsers.Given, Made(parsers.given)]
 Out = Annotated[
     Path | None,
     variant(
         options.OutFile,
-        "Where the certificate goes; for several a folder.",
+        "The certificate file, or a folder for several.",
         metavar="FILE|DIR",
         parser=None,
-        show_default="here, named after person and day",
+        show_default="the current folder, named by person and date",
     ),
 ]
-Print = Annotated[
-    Path | None, option("--print FILE", "Write a page to print as well, for browsers.", parser=free_path)
-]
+Print = Annotated[Path | None, option("--print FILE", "Also write a printable web page.", parser=free_path)]
 
 
-# --- who may ----------------------------------------------------------------------------------------------------------
+# --- issuers ----------------------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -75,12 +71,14 @@ Print = Annotated[
 @signed(by=anybody)
 async def permit(
     session: Session,
-    who: Annotated[bytes, argument("WHO", "Which institution.", parser=identity_id)],
-    called: Annotated[str, option("--called NAME", "Its name, for which you vouch.")],
+    who: Annotated[bytes, argument("WHO", "The institution to authorise.", parser=identity_id)],
+    called: Annotated[str, option("--called NAME", "Its name, which you vouch for.")],
     until: options.Until,
 ) -> Answer:
-    """Let an institution vaccinate, as one with the role issuer; said again, with a new end. An end in the past takes
-    it back."""
+    """Authorise an institution to vaccinate. Requires the issuer role.
+
+    Run it again to change the end date. An end in the past revokes the authorisation.
+    """
     name = cleaned(called)
     if not name:
         raise Refused("cli.bad_value", f"{called[:100]!r} cannot be a name")
@@ -91,7 +89,7 @@ async def permit(
     )
 
 
-# --- who vaccinates ---------------------------------------------------------------------------------------------------
+# --- vaccinating institutions -----------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -111,16 +109,17 @@ async def certify(
         Path | None,
         argument(
             "[FILE]",
-            "As your system writes them: FHIR R4 (JSON or XML), or a table (CSV).",
-            show_default="what the options say",
+            "An export from your system: FHIR R4 (JSON or XML) or CSV.",
+            show_default="use the options",
         ),
     ] = None,
     out: Out = None,
     print_to: Print = None,
 ) -> Answer:
-    """Certify vaccinations that your institution gave. Whoever was vaccinated gets the file, which proves it anywhere.
+    """Certify vaccinations that your institution gave, and write a certificate file for each patient.
 
-    The same vaccination again gives the same certificate: type it again where a line broke or a paper was lost.
+    The same vaccination always gives the same certificate, so you can run it again after a failure or to replace a
+    lost copy.
     """
     today = await _today(session)
     read = [Read("", given.over(None, today))] if file is None else _entries(file, given, today)
@@ -145,14 +144,16 @@ async def certify(
 
 
 async def _today(session: Session) -> date:
-    """Where this computer is; its clock may be ahead of the network's."""
+    """Return today's local date, capped by the network's time in case this computer's clock is ahead."""
     here = datetime.fromtimestamp(session.clock_ms / 1000).astimezone().date()
     return min(here, await client.last_day(session))
 
 
 def _entries(file: Path, given: parsers.Given, today: date) -> list[Read]:
     if given:
-        raise Refused("cli.bad_value", f"{file} says itself who was vaccinated: give no options beside it")
+        raise Refused(
+            "cli.bad_value", f"{file} already has the vaccination details: do not also give them as options"
+        )
     return parsers.entries(file, today)
 
 
@@ -170,7 +171,7 @@ async def correct(
     out: Out = None,
     print_to: Print = None,
 ) -> Answer:
-    """Put a right certificate in the place of a wrong one, which holds no more. Say only what changes."""
+    """Replace an incorrect certificate, which becomes invalid. Give only the fields that change."""
     before = parsers.scanned(wrong)
     checked = verification.check(before, session.genesis)
     one = given.over(certificate.vaccination_of(before), await _today(session))
@@ -178,21 +179,21 @@ async def correct(
     path = handout.Places(out, 1).write(issued.certificate, one)
     if print_to is not None:
         handout.page(print_to, session.genesis, [issued.certificate])
-    told = f"{path} takes its place: give it to {one.name}, and tell them that the old one holds no more"
+    told = f"{path} replaces it: give it to {one.name}, and tell them that the old one is no longer valid"
     return Answer(Handed("", one, issued, path).value(), told)
 
 
 @app.command("withdraw", epilog=example("consilium vaccination withdraw ada.vaccination --node demo/node-0"))
 @signed(by=institution)
 async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
-    """Take a certificate back that your institution made. Whoever asks a node sees that from now on."""
+    """Withdraw a certificate that your institution issued. Online checks report this from now on."""
     checked = verification.check(parsers.scanned(wrong), session.genesis)
     done = await client.withdraw(session, checked.key, checked.root)
-    told = "taken back. Who checks it without a connection cannot know that: tell its holder"
+    told = "withdrawn. An offline check cannot detect this, so tell the certificate's holder"
     return Answer({"key": checked.key.hex(), **committed(done)}, told)
 
 
-# --- who has one, and who is shown one --------------------------------------------------------------------------------
+# --- holders and verifiers --------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -205,20 +206,22 @@ async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
 @reported
 def show(
     shown: CertificateArgument,
-    names: Annotated[str, option("--fields NAMES", f"Of {', '.join(fields.NAMES)}; or all.")] = ",".join(
+    names: Annotated[str, option("--fields NAMES", f"Any of {', '.join(fields.NAMES)}; or all.")] = ",".join(
         fields.ENTRY
     ),
     out: Annotated[
         Path | None,
         variant(
             options.OutFile,
-            "A picture (.png, .svg), a page (.html), or a file to send.",
-            show_default="here, as QR codes",
+            "An image (.png, .svg), a web page (.html), or a file to send.",
+            show_default="QR codes in the terminal",
         ),
     ] = None,
 ) -> Answer:
-    """Show a part of a certificate: it proves these fields, and says nothing of the others. For a door your name, and
-    that no dose is missing."""
+    """Disclose chosen fields of a certificate without revealing the others.
+
+    By default it shows only your name and whether your vaccination is complete.
+    """
     part = certificate.show(parsers.scanned(shown), parsers.shown_fields(names))
     value: dict[str, Any] = {"fields": part.texts, "files": []}
     if out is None:
@@ -243,14 +246,13 @@ def check(
         bytes | None,
         option(
             "--trusted-header HASH",
-            "Demand that it rests on this header, whose hash you know from elsewhere.",
+            "Require the proof to use this block header, whose hash you obtained from a trusted source.",
             parser=exact(DIGEST_BYTES, "a header's hash"),
             show_default="genesis alone is trusted",
         ),
     ] = None,
 ) -> Answer:
-    """Check a certificate offline, and say what it proves, as of when, and what it does not. Status 1: it proves
-    nothing."""
+    """Check a certificate offline and report what it proves, as of when. Exits with 1 if it is invalid."""
     genesis = parsers.read_genesis(genesis_file)
     return output.answer(verification.check(parsers.scanned(shown), genesis, trusted), genesis.network)
 
@@ -268,11 +270,10 @@ async def refresh(
     report: Report,
     shown: CertificateArgument,
     out: Annotated[
-        Path | None, variant(options.OutFile, "Write the certificate with the proof that it stands now.")
+        Path | None, variant(options.OutFile, "Write the certificate with proof that it is currently valid.")
     ] = None,
 ) -> Answer:
-    """Ask a node whether a certificate still stands, and say what it proves now. Status 1: it was corrected or taken
-    back, or proves nothing."""
+    """Check with a node that a certificate is still valid. Exits with 1 if it is corrected, withdrawn or invalid."""
     newer = await client.refresh(session, parsers.scanned(shown))
     if out is not None:
         write_new(out, certificate.write(newer), SECRET_MODE)
@@ -286,6 +287,6 @@ async def refresh(
 )
 @reported
 def export(shown: CertificateArgument, out: options.OutFile) -> Answer:
-    """Write what a certificate says as an Immunization of FHIR R4, for a hospital's system."""
+    """Export a certificate as a FHIR R4 Immunization."""
     write_new(out, fhir.write(certificate.vaccination_of(parsers.scanned(shown))), SECRET_MODE)
     return Answer({"file": str(out)}, f"written: {out}")

@@ -1,4 +1,4 @@
-"""What somebody is handed: the file of a certificate, a part of it as pictures or a page, and what is said of it."""
+"""Write certificates as files, QR code images or printable pages, and report what was written."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PAGES: Final = (".htm", ".html")
 
 @dataclass(frozen=True, slots=True)
 class Handed:
-    """A certificate that was made, `where` its entry stood, and in which file it is."""
+    """An issued certificate, the location of its source entry (`where`) and the file that it was written to."""
 
     where: str
     vaccination: Vaccination
@@ -31,7 +31,7 @@ class Handed:
     path: Path
 
     def value(self) -> dict[str, Any]:
-        """For programs."""
+        """Return the certificate's details as a JSON object."""
         done = self.issued.done
         return {
             "file": str(self.path),
@@ -45,19 +45,19 @@ class Handed:
 
 
 class Places:
-    """Where the files go: the one that `--out` names; for several, a folder."""
+    """Chooses the output paths: the file named by `--out`, or a folder for several certificates."""
 
     def __init__(self, out: Path | None, count: int) -> None:
-        """Raises Refused `cli.unwritable` before anything is certified that could not be kept."""
+        """Check the destination before anything is certified. Raises `cli.unwritable` if it cannot be used."""
         self._folder = out if out is not None and (count != 1 or out.is_dir()) else Path()
         self._file = None if out is None or self._folder is out else out
         if self._folder != Path():
             private_folder(self._folder)
         if self._file is not None and self._file.exists() and not _is_certificate(self._file):
-            raise Refused("cli.unwritable", f"{self._file} exists, and is no certificate")
+            raise Refused("cli.unwritable", f"{self._file} exists, and is not a certificate")
 
     def write(self, made: Certificate, one: Vaccination) -> Path:
-        """Write it for its holder. A file of the same certificate is written anew; others stay."""
+        """Write a certificate and return its path. Only a file with the same certificate is overwritten."""
         path = self._file or parsers.file_name(self._folder, one, lambda found: _is_same(found, made))
         if path.exists() and not _is_same(path, made):
             raise Refused("cli.unwritable", f"{path} has another certificate")
@@ -81,7 +81,7 @@ def _is_same(path: Path, made: Certificate) -> bool:
 
 
 def answer(made: Sequence[Handed], refused: Sequence[tuple[str, Refused]]) -> Answer:
-    """What became of each entry of a file, or of the only one."""
+    """Format the result of certifying each entry."""
     if not made and not refused:
         raise BAD_FILE("it has no vaccination")
     value = {
@@ -91,7 +91,10 @@ def answer(made: Sequence[Handed], refused: Sequence[tuple[str, Refused]]) -> An
     if len(made) == 1 and not refused:
         (one,) = made
         before = "" if one.issued.done else ", which was certified before"
-        told = f"{one.path}: give it to {one.vaccination.name}{before}. Whoever has it can show what it says."
+        told = (
+            f"{one.path}: give it to {one.vaccination.name}{before}. Anyone who has the file can show its "
+            "contents."
+        )
         return Answer(value, told)
     rows = [
         (
@@ -110,14 +113,13 @@ def answer(made: Sequence[Handed], refused: Sequence[tuple[str, Refused]]) -> An
 
 
 def page(path: Path, genesis: Genesis, several: Sequence[Certificate]) -> None:
-    """Certificates as a page to print. Raises Refused `cli.unwritable`."""
+    """Write certificates as a printable page. Raises `cli.unwritable`."""
     sheets = [printout.Sheet(one, verification.check(one, genesis).called) for one in several]
     printout.write(path, sheets, genesis.network)
 
 
 def write_part(path: Path, part: Certificate) -> list[Path]:
-    """A part of a certificate that somebody shows: as pictures by the name's end, else as a file. Raises Refused
-    `cli.unwritable`."""
+    """Write a partial certificate as QR code images or as a file, by extension. Raises `cli.unwritable`."""
     if path.suffix.lower() not in qr.PICTURES:
         write_new(path, certificate.write(part), SECRET_MODE)
         return [path]

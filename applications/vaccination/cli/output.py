@@ -1,4 +1,4 @@
-"""What a certificate proves, in sentences, and what it does not."""
+"""Describe what a certificate proves and what it does not."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ CALLED: Final = {
     "place": "place",
 }
 UNSAID: Final = "not known"
-SOMEBODY: Final = "Somebody, whose name is not shown,"
+SOMEBODY: Final = "A person whose name is not shown"
 
 
 def sentences(checked: Checked, network: str) -> list[str]:
-    """What is proved, by whom and as of when, and what nobody can know from it."""
+    """Return sentences that state the claim, who certified it, as of when it is proved, and what is not checked."""
     texts = {name: one_line(text) for name, text in checked.texts.items()}
     called = one_line(checked.called) or checked.institution.hex()
     return [
         _claim(texts),
-        f"{called} certified that on {when(checked.certified_ms)}. An issuer of the network {network} lets it "
-        "vaccinate, and vouches for its name.",
+        f"{called} certified that on {when(checked.certified_ms)}. An issuer of the network {network} "
+        "authorises it to vaccinate, and vouches for its name.",
         f"Proved by the network's genesis file, as of {when(checked.stood_ms)}.",
-        "Not checked: whether the certificate was corrected or taken back since then, which a node knows; and "
-        f"{_person(texts)}",
+        "Not checked: whether the certificate has since been corrected or withdrawn, which needs a node; "
+        f"and {_person(texts)}",
     ]
 
 
@@ -49,20 +49,20 @@ def _claim(texts: dict[str, str]) -> str:
         return f"{who} was vaccinated{f' against {about}' if about else ''}, and doses are missing."
     if complete:
         return f"{who} is completely vaccinated: {complete}."
-    unknown = " Whether doses are missing, the certificate does not say." if complete == "" else ""
+    unknown = " The certificate does not say whether any doses are missing." if complete == "" else ""
     return f"{who} was vaccinated{f': {about}' if about else ''}.{unknown}"
 
 
 def _person(texts: dict[str, str]) -> str:
     name = texts.get("name")
     if not name:
-        return "whose certificate it is: anybody could show it. Ask for one with a name."
+        return "whose certificate it is, because anyone could show it. Ask for one with a name."
     beside = "" if not texts.get("born") else f", born {texts['born']},"
     return f"whether it is {name}{beside} who shows it: look at an identity card."
 
 
 def value(checked: Checked, network: str) -> dict[str, Any]:
-    """For programs."""
+    """Return the result of a check as a JSON object."""
     return {
         "fields": checked.texts,
         "certified_by": checked.institution.hex(),
@@ -75,7 +75,7 @@ def value(checked: Checked, network: str) -> dict[str, Any]:
 
 
 def answer(checked: Checked, network: str) -> Answer:
-    """The sentences, and a table of all that is shown."""
+    """Format the result of a check, with a table of the disclosed fields."""
     rows = [(CALLED[name], one_line(text) or UNSAID) for name, text in checked.texts.items()]
     rows.append(("certified by", checked.institution.hex()))
     told = "\n".join(sentences(checked, network))

@@ -1,4 +1,4 @@
-"""What people type and scan in the place of files, and the files themselves."""
+"""Parse the options, files and scanned QR codes that the `consilium vaccination` commands accept."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from consilium.formats import as_utf8, read_edited
 from consilium.ledger.api import GENESIS_BYTES_MAX, Genesis, Refused, genesis_from_json
 
 GENESIS_FILE: Final = "genesis.json"
-"""In a node's folder."""
+"""The genesis file's name in a node's folder."""
 ENDING: Final = ".vaccination"
 NAMESAKES_MAX: Final = 1_000
 
@@ -31,7 +31,7 @@ _SEPARATORS: Final = re.compile(r"[,\s]+")
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """What the options say of a vaccination, as it was typed."""
+    """The vaccination details given as command options, unparsed."""
 
     name: str | None
     born: str | None
@@ -47,11 +47,11 @@ class Given:
         return any(getattr(self, one) is not None for one in self.__dataclass_fields__)
 
     def over(self, before: Vaccination | None, today: date) -> Vaccination:
-        """The vaccination; what is not said stays as it was `before`. Raises Refused `vaccination.bad_entry`."""
+        """Build a vaccination from the options, with defaults from `before`. Raises `vaccination.bad_entry`."""
         if before is None:
             missing = [f"--{one}" for one in ("name", "born", "code") if not getattr(self, one)]
             if missing:
-                raise BAD_ENTRY(f"not said: {', '.join(missing)}")
+                raise BAD_ENTRY(f"missing: {', '.join(missing)}")
             before = Vaccination("", today, today, "", ())
         try:
             one = self._days(before, today)
@@ -82,35 +82,40 @@ def _said(text: str | None, before: str) -> str:
 
 
 def given(
-    name: Annotated[str | None, option("--name NAME", "Who, as on an identity card.")] = None,
+    name: Annotated[
+        str | None, option("--name NAME", "The patient's name, as on their identity document.")
+    ] = None,
     born: Annotated[str | None, option("--born DAY", "The birth date: 1985-03-02.")] = None,
     code: Annotated[
         str | None,
-        option("--code CODE", "The vaccine's code of CVX, ATC or SNOMED CT: cvx|208, J07BN01."),
+        option("--code CODE", "The vaccine's CVX, ATC or SNOMED CT code: cvx|208, J07BN01."),
     ] = None,
     vaccine: Annotated[
         str | None,
-        option("--vaccine TEXT", "What the vaccine is called.", show_default="the product, else the illness"),
+        option("--vaccine TEXT", "The vaccine's name.", show_default="the product, else the illness"),
     ] = None,
-    dose: Annotated[str | None, option("--dose N", "Which dose, and of how many: 2 of 3.")] = None,
+    dose: Annotated[str | None, option("--dose N", "The dose number and series length: 2 of 3.")] = None,
     day: Annotated[str | None, option("--day DAY", "When it was given.", show_default="today")] = None,
     product: Annotated[str | None, option("--product TEXT", "The trade name on the pack.")] = None,
     lot: Annotated[str | None, option("--lot TEXT", "The lot on the pack.")] = None,
     place: Annotated[str | None, option("--place TEXT", "Where it was given.")] = None,
 ) -> Given:
-    """The options of a vaccination."""
+    """Collect the options that describe a vaccination."""
     return Given(name, born, code, vaccine, dose, day, product, lot, place)
 
 
 def entries(path: Path, today: date) -> list[Read]:
-    """The vaccinations in a file: FHIR or a table. Raises Refused `vaccination.bad_file`, `cli.*`, `bundle.*`."""
+    """Read the vaccinations in a FHIR or CSV file. Raises `vaccination.bad_file`, `cli.*` or `bundle.*`."""
     raw = read_given(path, tables.FILE_BYTES_MAX)
     return tables.read(raw, today) if tables.is_table(raw) else fhir.read(raw)
 
 
 def scanned(given_: Sequence[str]) -> Certificate:
-    """A certificate by its file, or by the texts of its pictures, typed or in files. Raises Refused
-    `vaccination.no_certificate`, `cli.*`."""
+    """Read a certificate from its file, or from its QR code texts given directly or in files.
+
+    Raises:
+        Refused: `vaccination.no_certificate` or `cli.*`.
+    """
     texts = []
     for one in given_:
         path = named_file(one)
@@ -132,7 +137,7 @@ def scanned(given_: Sequence[str]) -> Certificate:
 
 
 def shown_fields(text: str) -> tuple[str, ...]:
-    """The names of fields: `name,complete`, or `all`. Raises Refused `cli.bad_value`."""
+    """Parse a list of field names such as `name,complete`, or `all`. Raises `cli.bad_value`."""
     names = tuple(filter(None, _SEPARATORS.split(text.casefold())))
     if names == ("all",):
         return fields.NAMES
@@ -143,7 +148,11 @@ def shown_fields(text: str) -> tuple[str, ...]:
 
 
 def file_name(folder: Path, one: Vaccination, is_same: Callable[[Path], bool]) -> Path:
-    """After the person and the day: of a new file, or of one that has the same. Raises Refused `cli.unwritable`."""
+    """Return a path named after the person and date that is free or has the same certificate.
+
+    Raises:
+        Refused: `cli.unwritable`.
+    """
     stem = f"{'-'.join(_WORD.findall(one.name.casefold()))}-{one.day}"
     for number in range(1, NAMESAKES_MAX):
         path = folder / f"{stem}{'' if number == 1 else f'-{number}'}{ENDING}"
@@ -153,6 +162,6 @@ def file_name(folder: Path, one: Vaccination, is_same: Callable[[Path], bool]) -
 
 
 def read_genesis(path: Path) -> Genesis:
-    """A genesis file, or that in a node's folder. Raises Refused `config.*` (the file), `genesis.malformed`."""
+    """Read a genesis file, or the one in a node's folder. Raises `config.*` or `genesis.malformed`."""
     file = path / GENESIS_FILE if path.is_dir() else path
     return genesis_from_json(read_edited(file, GENESIS_BYTES_MAX))

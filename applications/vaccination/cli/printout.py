@@ -1,4 +1,4 @@
-"""The page for whoever was vaccinated: what the certificate says, a code for the door, and one with everything."""
+"""A printable certificate with its details, a QR code for entry checks and a QR code with all fields."""
 
 from __future__ import annotations
 
@@ -29,21 +29,24 @@ _PAGE: Final = """<!doctype html>
 _CERTIFICATE: Final = """<section>
 <h1>{title}</h1>
 <table>{rows}</table>
-<p>Certified by {called}. Anybody checks the codes offline, with the genesis file of the network “{network}”.</p>
+<p>Certified by {called}. Anyone can check the codes offline with the genesis file of the network “{network}”.</p>
 {figures}
 </section>"""
 
 
 class Sheet(NamedTuple):
-    """A certificate, and what its institution is called."""
+    """A certificate and the name of the institution that issued it."""
 
     certificate: Certificate
     called: str
 
 
 def write(path: Path, sheets: Sequence[Sheet], network: str) -> None:
-    """As a page that a browser prints. Nothing on it is secret but what it says. Raises Refused `cli.unwritable`,
-    `vaccination.no_certificate`."""
+    """Write certificates as a printable web page, which contains no secret other than their fields.
+
+    Raises:
+        Refused: `cli.unwritable` or `vaccination.no_certificate`.
+    """
     page = _PAGE.format(certificates="\n".join(_section(one, network) for one in sheets))
     write_new(path, page.encode(), SECRET_MODE)
 
@@ -55,8 +58,8 @@ def _section(sheet: Sheet, network: str) -> str:
     )
     shown: list[tuple[str, Sequence[str]]] = []
     if texts.keys() == set(fields.NAMES):
-        shown.append(("At a door: your name, and that no dose is missing", fields.ENTRY))
-    shown.append(("All that stands above", tuple(texts)))
+        shown.append(("For entry checks: your name and vaccination status", fields.ENTRY))
+    shown.append(("All the details above", tuple(texts)))
     figures = "".join(_figures(title, certificate.show(sheet.certificate, names)) for title, names in shown)
     return _CERTIFICATE.format(
         title=escape(

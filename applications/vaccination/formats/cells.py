@@ -1,6 +1,6 @@
-"""Cells of tables, and what people type, as days, doses and codes of vaccines.
+"""Parse dates, doses and vaccine codes from table cells and typed input.
 
-All raise ValueError with the reason.
+All functions raise ValueError with the reason.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _DOSE: Final = re.compile(
 
 
 def day_of(text: str, today: date, *, day_first: bool | None = None, since: date | None = None) -> date:
-    """The day that a cell names. Where its year has two digits, it is not after `today`, nor before `since`."""
+    """Parse a date. A two-digit year is resolved to fall between `since` and `today`."""
     cell = " ".join(text.split())
     day, clock = typed_dates.split(cell) or (cell, "")
     if clock:
@@ -36,25 +36,25 @@ def day_of(text: str, today: date, *, day_first: bool | None = None, since: date
 
 
 def dose_of(text: str) -> tuple[int | None, int | None]:
-    """`2`, `2 of 3` or `2/3`: which dose, and of how many."""
+    """Parse `2`, `2 of 3` or `2/3` into the dose number and the series length."""
     if not text.strip():
         return None, None
     found = _DOSE.fullmatch(" ".join(text.split()))
     if found is None:
-        raise ValueError(f"{text.strip()[:SHOWN_CHARS]!r} is no dose: write 2 of 3")
+        raise ValueError(f"{text.strip()[:SHOWN_CHARS]!r} is not a dose: write 2 of 3")
     return int(found[1]), None if found[2] is None else int(found[2])
 
 
 def codes_of(text: str, system: str = "") -> tuple[Code, ...]:
-    """Codes such as `208`, `cvx|208`, `ATC J07BN01` or several of them behind commas. `system` is what their column is
-    called."""
+    """Parse comma-separated codes such as `208`, `cvx|208` or `ATC J07BN01`. `system` is the column's default."""
     found = []
     for one in filter(None, (part.strip() for part in re.split(r"[,;\n]", text))):
         said, _, code = one.rpartition("|") if "|" in one else one.rpartition(" ")
         known = vaccines.code_of(said or system, code)
         if known is None:
             raise ValueError(
-                f"{said[:SHOWN_CHARS]!r} is none of {', '.join(vaccines.SYSTEMS)}: write cvx|208 or J07BN01"
+                f"{said[:SHOWN_CHARS]!r} is not one of {', '.join(vaccines.SYSTEMS)}: write cvx|208 or "
+                "J07BN01"
             )
         found.append(known)
     return tuple(dict.fromkeys(found))

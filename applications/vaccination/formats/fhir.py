@@ -1,8 +1,8 @@
-"""Vaccinations as FHIR R4 has them: an Immunization with its patient, whatever else stands in the file.
+"""Read and write vaccinations as FHIR R4 Immunization resources with their patients. Other resources are ignored.
 
 for one in read(raw):
     print(one.where, one.found or one.refusal)
-write(vaccination)                        # for other systems, with the patient inside
+write(vaccination)  # an Immunization that contains its Patient
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ DAY_CHARS: Final = 10
 
 
 def read(raw: bytes) -> list[Read]:
-    """All vaccinations in a file, JSON or XML. Raises Refused `vaccination.bad_file`, `bundle.*`."""
+    """Read all vaccinations in a JSON or XML file. Raises `vaccination.bad_file` or `bundle.*`."""
     document = Document(raw, BAD_FILE)
     return [_read(document, one) for one in document.require("Immunization")]
 
 
 def write(one: Vaccination) -> bytes:
-    """An Immunization that contains its Patient."""
+    """Serialise a vaccination as an Immunization with a contained Patient."""
     applied: dict[str, Any] = {}
     if one.illnesses:
         applied["targetDisease"] = [{"text": illness} for illness in one.illnesses]
@@ -77,7 +77,7 @@ def _vaccination(document: Document, found: Found, said: Member) -> Vaccination:
     if status in ("entered-in-error", "not-done"):
         raise said["status"].refuse(f"it is {status}: nothing was given")
     if said["primarySource"].truth() is False:
-        raise said["primarySource"].refuse("somebody else gave it, and certifies it")
+        raise said["primarySource"].refuse("another provider gave this vaccination and must certify it")
     person = document.follow(said["patient"].value, found)
     if person is None:
         raise said["patient"].refuse("the file does not have the patient: export both together")
@@ -101,12 +101,12 @@ def _vaccination(document: Document, found: Found, said: Member) -> Vaccination:
 
 
 def _plain(illness: str) -> str:
-    """Without what SNOMED CT adds to its names, and without what parts several."""
+    """Remove SNOMED CT's semantic tag from a disease name, and the commas that would read as list separators."""
     return illness.removesuffix(" (disorder)").replace(", ", " ")
 
 
 def _codes(concept: Member) -> tuple[tuple[Code, ...], str]:
-    """The codes that are known here, and what a list of products calls it."""
+    """Return the supported vaccine codes, and the display name of the first other coding as the product name."""
     codes, others = [], ""
     for one in concept["coding"]:
         try:
@@ -126,7 +126,7 @@ def _called(concept: Member) -> str:
 
 
 def _name(names: Member) -> str:
-    """As on an identity card, where one of several is marked as that."""
+    """Return the patient's name, preferring the official one."""
     several = list(names)
     official = [one for one in several if one["use"].text() == "official"]
     for one in official or several:
@@ -140,7 +140,7 @@ def _name(names: Member) -> str:
 def _day(said: Member) -> date:
     text = said.text()
     if len(text) < DAY_CHARS:
-        raise said.refuse(f"{text!r} is no whole day: write 2026-12-24" if text else "missing")
+        raise said.refuse(f"{text!r} is not a full date: write 2026-12-24" if text else "missing")
     day = said.day(years=YEARS)
     if day is None:
         raise said.refuse("missing")
@@ -148,7 +148,7 @@ def _day(said: Member) -> date:
 
 
 def _dose(protocol: Member, name: str) -> int | None:
-    """A number, which some write as text."""
+    """Parse a dose number from its integer or string element."""
     said = protocol[f"{name}PositiveInt"] or protocol[f"{name}String"]
     try:
         return cells.dose_of(said.text())[0]
@@ -157,7 +157,7 @@ def _dose(protocol: Member, name: str) -> int | None:
 
 
 def _referred(document: Document, source: Found, reference: Member) -> str:
-    """What a Reference is called."""
+    """Return a Reference's display text, or else its target's name."""
     target = document.follow(reference.value, source)
     named = "" if target is None else Member(target.value, target.kind, BAD_ENTRY)["name"].text()
     return reference["display"].text() or named

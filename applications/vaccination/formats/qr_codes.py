@@ -1,9 +1,9 @@
-"""A certificate as text for QR codes: in one picture where it fits, else in several that can be scanned in any order.
+"""Encode a certificate as the text of one or more QR codes, which can be scanned in any order.
 
     CONSILIUM:VACCINATION/2/3/K4ZQ7M2A/…
 
-That is the second of three; the third part is a mark that all of them share. Letters are capitals and digits alone, of
-which a picture holds most, and which no program changes on the way.
+This is part 2 of 3, followed by a checksum that all parts share. The payload uses only capital letters and digits,
+which QR codes store most compactly and which other programs do not alter.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from consilium.ledger.api import Tag, codec
 
 BEGINNING: Final = "CONSILIUM:VACCINATION/"
 PART_CHARS_MAX: Final = 1_900
-"""What a picture holds that phones still read from paper."""
+"""The largest payload per QR code that phones can still scan from paper."""
 PARTS_MAX: Final = 40
 MARK_CHARS: Final = 8
 TEXT_CHARS_MAX: Final = 2 * PARTS_MAX * PART_CHARS_MAX
@@ -32,12 +32,12 @@ _COMPRESSION: Final = 9
 
 
 def write(shown: Certificate) -> list[str]:
-    """The text of each picture. Raises Refused `vaccination.no_certificate` where there would be too many."""
+    """Return the text of each QR code. Raises `vaccination.no_certificate` if there would be too many."""
     packed = zlib.compress(codec.encode(shown), _COMPRESSION)
     letters = b32encode(packed).decode().rstrip("=")
     count = -(-len(letters) // PART_CHARS_MAX)
     if count > PARTS_MAX:
-        raise NO_CERTIFICATE(f"it takes {count} pictures: hand on the file instead")
+        raise NO_CERTIFICATE(f"it would need {count} QR codes: share the file instead")
     size = -(-len(letters) // count)
     mark = _mark(packed)
     return [
@@ -47,8 +47,11 @@ def write(shown: Certificate) -> list[str]:
 
 
 def read(texts: Iterable[str]) -> Certificate:
-    """The certificate of what was scanned, in any order. Raises Refused `vaccination.no_certificate`, with what is
-    missing, and `codec.newer_version`."""
+    """Reassemble a certificate from scanned QR code texts in any order.
+
+    Raises:
+        Refused: `vaccination.no_certificate`, naming any missing parts, or `codec.newer_version`.
+    """
     text = re.sub(r"\s+", "", "".join(texts)).upper()
     if len(text) > TEXT_CHARS_MAX:
         raise NO_CERTIFICATE(f"{len(text)} characters; the limit is {TEXT_CHARS_MAX}")
@@ -57,13 +60,13 @@ def read(texts: Iterable[str]) -> Certificate:
     for one in text.split(BEGINNING)[1:]:
         part = _PART.match(one)
         if part is None:
-            raise NO_CERTIFICATE("the code of a picture is cut off: scan it again")
+            raise NO_CERTIFICATE("the text of a QR code is cut off: scan it again")
         found[int(part[1])] = part[4]
         whole.add((int(part[2]), part[3]))
     if not whole:
-        raise NO_CERTIFICATE(f"its code begins with {BEGINNING}")
+        raise NO_CERTIFICATE(f"a certificate's QR code begins with {BEGINNING}")
     if len(whole) > 1:
-        raise NO_CERTIFICATE(f"the pictures belong to {len(whole)} certificates: scan those of one")
+        raise NO_CERTIFICATE(f"the QR codes belong to {len(whole)} certificates: scan only those of one")
     ((count, mark),) = whole
     missing = [str(place) for place in range(1, count + 1) if place not in found]
     if missing:
@@ -78,7 +81,7 @@ def _unpacked(letters: str, mark: str) -> bytes:
     except ValueError:
         packed = b""
     if _mark(packed) != mark:
-        raise NO_CERTIFICATE("a letter is wrong or missing: scan the pictures again")
+        raise NO_CERTIFICATE("a character is wrong or missing: scan the QR codes again")
     unpacking = zlib.decompressobj()
     try:
         body = unpacking.decompress(packed, FILE_BYTES_MAX)

@@ -1,7 +1,7 @@
-"""Vaccinations in a table, as practices export and keep them: a row for each.
+"""Read vaccinations from a table with one row each, as practices export them.
 
-Columns are known by their names in several languages, in any order; others are left alone. Titles may stand above the
-names, and empty rows anywhere. Each row is taken or refused by itself.
+Columns are recognised by their headings in several languages and in any order, and unknown ones are ignored. Title
+rows and empty rows are skipped. Each row is accepted or rejected independently.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from consilium.ledger.api import Refused
 ROWS_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 KNOWN_MIN: Final = 3
-"""A row with so many known names is the one that names the columns."""
+"""The number of recognised headings that identifies the header row."""
 CALLED: Final = {
     "name": "name|patient|patient name|full name|patientenname|nom complet|nombre completo|nom du patient",
     "given": "first name|given name|given|firstname|vorname|prenom|nombre",
@@ -49,7 +49,7 @@ _NAMED: Final = {
 
 
 class Read(NamedTuple):
-    """A vaccination in a file, or why it is none; `where` names its place for people."""
+    """One entry of a file: a vaccination, or the reason why it is invalid. `where` locates it for the user."""
 
     where: str
     found: Vaccination | None
@@ -57,12 +57,12 @@ class Read(NamedTuple):
 
 
 def is_table(raw: bytes) -> bool:
-    """Whether a file is a table, and no FHIR."""
+    """Return whether a file is a table rather than FHIR JSON or XML."""
     return as_utf8(raw).lstrip()[:1] not in (b"{", b"[", b"<")
 
 
 def read(raw: bytes, today: date) -> list[Read]:
-    """All rows; `today` is for years of two digits. Raises Refused `vaccination.bad_file`."""
+    """Parse all rows, resolving two-digit years against `today`. Raises `vaccination.bad_file`."""
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
@@ -86,7 +86,7 @@ def read(raw: bytes, today: date) -> list[Read]:
         if row != header
     ]
     if not data:
-        raise BAD_FILE("nothing stands below the names of the columns")
+        raise BAD_FILE("there are no rows below the header")
     day_first = typed_dates.is_day_first(row.get(one, "") for _, row in data for one in ("born", "day"))
     too_long = {line for line, row in rows if any(row[len(header) :])}
     return [
@@ -105,7 +105,7 @@ def _read(where: str, row: Mapping[str, str], today: date, day_first: bool | Non
 
 
 def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) -> Vaccination:
-    """Raises ValueError with the reason."""
+    """Build a vaccination from a row. Raises ValueError with the reason if it is invalid."""
     said = {field: " ".join(text.split()) for field, text in row.items()}
     codes = [code for one in ("cvx", "atc", "snomed") for code in cells.codes_of(said.get(one, ""), one)]
     codes += cells.codes_of(said.get("code", ""))
@@ -135,7 +135,7 @@ def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) ->
 
 
 def _columns(row: Sequence[str]) -> dict[str, int]:
-    """Where each known field stands; of two with one name the first."""
+    """Return the column index of each recognised field, using the first of any duplicates."""
     found: dict[str, int] = {}
     for place, cell in enumerate(row):
         field = _NAMED.get(csv_reader.column_key(cell))

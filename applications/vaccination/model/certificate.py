@@ -1,8 +1,7 @@
-"""The file of a certificate: what it says, and the receipt that its institution certified it.
+"""The certificate file: its fields, and the receipt that proves its institution certified them.
 
-The holder's own file has all fields and the certificate's secret. From that follow its signing key, with which the
-holder earns something, and the salts. What the holder shows to others is the same kind of file with fewer fields, and
-never with the secret: `show`.
+The holder's file has all fields and the certificate's secret, from which the salts and the key for claiming rewards
+are derived. `show` makes a copy for others with fewer fields and without the secret.
 """
 
 from __future__ import annotations
@@ -31,8 +30,11 @@ Proof = Annotated[bytes, msgspec.Meta(max_length=RECEIPT_BYTES_MAX)]
 
 
 class Certificate(codec.Wire, frozen=True):
-    """See the module. `hidden` are hashes that stand for the other fields. `proof` is the receipt of the certification,
-    and `stood` one of a later state, where somebody asked for it."""
+    """A complete or partial certificate.
+
+    `hidden` has the hashes of the undisclosed fields. `proof` is the receipt of the certification, and `stood` is
+    an optional receipt of a later state.
+    """
 
     version: codec.Uint
     secret: codec.Bytes32 | None
@@ -43,24 +45,24 @@ class Certificate(codec.Wire, frozen=True):
 
     @property
     def texts(self) -> dict[str, str]:
-        """What it says, by the names of the fields; those that nobody filled in are empty."""
+        """The disclosed fields by name. Fields that were not filled in are empty."""
         return {fields.NAMES[one.place]: one.text for one in self.shown if one.place < len(fields.NAMES)}
 
 
 def make(secret: bytes, one: Vaccination, proof: bytes) -> Certificate:
-    """The holder's own file."""
+    """Build the holder's complete certificate."""
     return Certificate(VERSION, secret, fields.salted(secret, fields.texts_of(one)), [], proof, None)
 
 
 def signing_key(certificate: Certificate) -> SigningKey:
-    """With which its holder earns something by the vaccination. Raises Refused `vaccination.shown_only`."""
+    """Return the key for claiming a reward. Raises `vaccination.shown_only` if this copy has no secret."""
     if certificate.secret is None:
         raise SHOWN_ONLY("it has no secret")
     return SigningKey(certificate.secret)
 
 
 def vaccination_of(certificate: Certificate) -> Vaccination:
-    """All that it says. Raises Refused `vaccination.shown_only`."""
+    """Return the vaccination in a complete certificate. Raises `vaccination.shown_only` if fields are hidden."""
     try:
         return fields.vaccination_of(certificate.texts)
     except KeyError as missing:
@@ -70,26 +72,29 @@ def vaccination_of(certificate: Certificate) -> Vaccination:
 
 
 def show(certificate: Certificate, names: Collection[str]) -> Certificate:
-    """With these fields alone, and without the secret. Whoever was shown some can show fewer on. Raises Refused
-    `vaccination.shown_only` where it does not have them."""
+    """Return a copy that discloses only these fields and has no secret. A partial copy can be reduced further.
+
+    Raises:
+        Refused: `vaccination.shown_only` if a requested field is already hidden.
+    """
     missing = [one for one in names if one not in certificate.texts]
     if missing:
         raise SHOWN_ONLY(f"it does not show: {', '.join(missing)}")
     kept = {fields.NAMES.index(one) for one in names}
     hidden = fields.hidden_beside(certificate.shown, certificate.hidden, kept)
     if hidden is None:
-        raise NOT_PROVED("its fields do not belong together")
+        raise NOT_PROVED("its fields and hashes are inconsistent")
     shown = [one for one in certificate.shown if one.place in kept]
     return msgspec.structs.replace(certificate, secret=None, shown=shown, hidden=hidden)
 
 
 def write(certificate: Certificate) -> bytes:
-    """The file's bytes."""
+    """Serialise a certificate to its file format."""
     return MAGIC + codec.encode(certificate)
 
 
 def read(raw: bytes) -> Certificate:
-    """A certificate from its file. Raises Refused `vaccination.no_certificate`, `codec.newer_version`."""
+    """Parse a certificate file. Raises `vaccination.no_certificate` or `codec.newer_version`."""
     if raw.startswith(MAGIC_WORDS):
         number = raw[len(MAGIC_WORDS) : len(MAGIC_WORDS) + 4].partition(b"\n")[0]
         codec.require_known("the certificate", int(number) if number.isdigit() else None, VERSION)
@@ -99,7 +104,7 @@ def read(raw: bytes) -> Certificate:
 
 
 def decode(body: bytes) -> Certificate:
-    """The same without the words at its beginning, as pictures have it."""
+    """Decode a certificate without the file's magic line, as QR codes carry it."""
     codec.require_known("the certificate", codec.leading_version(body), VERSION)
     try:
         return codec.decode(body, Certificate, FILE_BYTES_MAX)
@@ -110,13 +115,13 @@ def decode(body: bytes) -> Certificate:
 
 
 def _instead(raw: bytes) -> str:
-    """What a file is that is no certificate."""
+    """Describe a file that is not a certificate, for an error message."""
     if not raw.strip():
         return "it is empty"
     if raw.startswith(_PHOTOS):
-        return "it is a picture: scan the QR code with a phone or a scanner, and give the text that it says"
+        return "it is a picture: scan the QR code with a phone or a scanner, and give the resulting text"
     try:
         as_utf8(raw).decode()
     except UnicodeDecodeError:
-        return "it is something else"
+        return "it is in an unknown format"
     return "it is a text, without the code of a certificate"

@@ -1,10 +1,10 @@
-"""A vaccination as its institution certifies it, and what is wrong with one.
+"""The details of a vaccination, and their validation.
 
     one = Vaccination("Ada Example", born, day, "Comirnaty", (Code("cvx", "208"),), dose=2, doses=2)
     require_sound(one, today)
 
-Each reason names what to write instead. What cannot be right is refused before anything is signed: a certificate that
-was wrong for a minute may have been shown in that minute.
+Each error says what to write instead. Implausible details are rejected before signing, because even a briefly valid
+certificate may already have been shown.
 """
 
 from __future__ import annotations
@@ -21,24 +21,23 @@ from consilium.applications.vaccination.model.vaccines import Code
 from consilium.ledger.api import Digest, Tag, codec
 
 TEXT_CHARS_MAX: Final = 120
-"""Of a name, a vaccine, a place: a picture has to have room for it."""
+"""The maximum length of a text field, so that the certificate fits in QR codes."""
 CODES_MAX: Final = 4
 DOSES_MAX: Final = 50
 YEARS_MAX: Final = 130
-"""Nobody is older."""
+"""The maximum plausible age."""
 FIRST_DAY: Final = date(1900, 1, 1)
 
 _SAME: Final = Tag("consilium/vaccination/same/1")
 _WORD: Final = re.compile(r"[^\W_]+")
 _SPELLED: Final = (("ae", "a"), ("oe", "o"), ("ue", "u"))
-"""Who has no umlauts writes them so."""
+"""Transliterated umlauts, which are normalised for comparison."""
 _TITLES: Final = frozenset(("dr", "frau", "herr", "miss", "mr", "mrs", "ms", "prof"))
 
 
 @dataclass(frozen=True, slots=True)
 class Vaccination:
-    """Who was vaccinated, with what, and when. `against` are illnesses, where somebody said them; `dose` is the second
-    of `doses`, as far as that is known."""
+    """A patient's vaccination. `against` lists any stated target diseases, and `dose` is its number out of `doses`."""
 
     name: str
     born: date
@@ -54,32 +53,36 @@ class Vaccination:
 
     @property
     def illnesses(self) -> tuple[str, ...]:
-        """What it is against: by its code, else as somebody said; none where nobody knows."""
+        """The target diseases from the vaccine's code, or else as stated. Empty if unknown."""
         return next(filter(None, map(vaccines.against, self.codes)), self.against)
 
     @property
     def is_complete(self) -> bool | None:
-        """Whether no dose is missing; None where nobody said how many there are."""
+        """Whether this is the last dose of the series, or None if the series length is unknown."""
         return None if self.doses is None or self.dose is None else self.dose == self.doses
 
     @property
     def about(self) -> str:
-        """The illnesses in words, or the vaccine."""
+        """The target diseases as text, or else the vaccine's name."""
         return ", ".join(self.illnesses) or self.vaccine
 
 
 def require_sound(one: Vaccination, today: date) -> None:
-    """That it can be so; `today` is the last day that has begun anywhere. Raises Refused `vaccination.bad_entry`, with
-    all reasons."""
+    """Raise `vaccination.bad_entry`, with every reason, if the details are incomplete or implausible.
+
+    `today` is the latest date that has begun in any time zone.
+    """
     reasons = [*_missing(one), *_days(one, today), *_doses(one), *_lengths(one)]
     if reasons:
         raise BAD_ENTRY("; ".join(reasons))
 
 
 def sameness(one: Vaccination) -> Digest:
-    """The same for the same vaccination (32 bytes), however somebody writes it: the person by name and birth date, the
-    day, and the illnesses. Order, accents, capitals and titles of a name do not matter; lot, product and dose do not
-    either, for who corrects them speaks of the same one."""
+    """Return a 32-byte digest that identifies a vaccination by name, birth date, date and target diseases.
+
+    The order, accents, case and titles of the name are ignored. So are the lot, product and dose, because
+    correcting them does not make it a different vaccination.
+    """
     known = next(filter(None, map(vaccines.against, one.codes)), None) or (str(one.codes[0]),)
     return _SAME.digest(
         codec.encode((folded(one.name), one.born.isoformat(), one.day.isoformat(), list(known)))
@@ -87,7 +90,7 @@ def sameness(one: Vaccination) -> Digest:
 
 
 def folded(name: str) -> list[str]:
-    """The words of a person's name, as they are compared."""
+    """Normalise a person's name to a sorted list of words for comparison."""
     parted = unicodedata.normalize("NFKD", name.casefold())
     plain = "".join(one for one in parted if not unicodedata.combining(one))
     for spelled, letter in _SPELLED:
@@ -96,13 +99,13 @@ def folded(name: str) -> list[str]:
     return sorted(one for one in words if one not in _TITLES) or sorted(words)
 
 
-# --- what is wrong ----------------------------------------------------------------------------------------------------
+# --- validation -------------------------------------------------------------------------------------------------------
 
 
 def _missing(one: Vaccination) -> list[str]:
     reasons = []
     if not folded(one.name):
-        reasons.append("nobody is named: write the name as on an identity card")
+        reasons.append("the name is missing: write it as on an identity card")
     if not one.codes:
         named = f"{one.vaccine!r} has" if one.vaccine else "the vaccine has"
         reasons.append(f"{named} no code: write one of CVX, ATC or SNOMED CT, such as cvx|208 or J07BN01")
@@ -112,16 +115,16 @@ def _missing(one: Vaccination) -> list[str]:
 def _days(one: Vaccination, today: date) -> list[str]:
     reasons = []
     if one.day > today:
-        reasons.append(f"{one.day} has not come yet: certify what was given, on the day or later")
+        reasons.append(f"{one.day} is in the future: certify a vaccination only after it is given")
     if one.day < FIRST_DAY:
-        reasons.append(f"{one.day} is too long ago: look at the year")
+        reasons.append(f"{one.day} is too long ago: check the year")
     if one.born > one.day:
         reasons.append(
-            f"the birth date {one.born} is after the vaccination on {one.day}: perhaps they changed places"
+            f"the birth date {one.born} is after the vaccination on {one.day}: the dates may be swapped"
         )
     elif one.day.year - one.born.year > YEARS_MAX:
         reasons.append(
-            f"somebody born on {one.born} was older than {YEARS_MAX} on {one.day}: look at the years"
+            f"a person born on {one.born} would be older than {YEARS_MAX} on {one.day}: check the years"
         )
     return reasons
 

@@ -1,9 +1,8 @@
-"""The fields of a certificate, each with a salt, as leaves of one tree: who shows some proves these and says nothing of
-the others.
+"""Selective disclosure: a certificate's salted fields are the leaves of a Merkle tree whose root is on the ledger.
 
-The ledger has the tree's root. There are always `LEAVES` leaves, also for what nobody said, so that a root does not
-tell how much is known. Salts follow from the certificate's secret and all that it says: a corrected certificate has
-others, and what was once shown of the old one opens nothing of the new.
+The tree always has `LEAVES` leaves, so its shape does not reveal how many fields are filled in. Salts are derived
+from the certificate's secret and all its fields, so disclosures from an old certificate reveal nothing about its
+correction.
 """
 
 from __future__ import annotations
@@ -23,9 +22,9 @@ NAMES: Final = (
     *("vaccine", "code", "dose", "day"),
     *("product", "lot", "place"),
 )
-"""In the order of the leaves: what is shown together stands together, and takes fewer hashes."""
+"""The fields in leaf order. Fields that are often disclosed together are adjacent, which needs fewer hashes."""
 ENTRY: Final = ("name", "complete")
-"""What somebody at a door needs."""
+"""The fields that an entry check needs."""
 LEAVES: Final = 16
 SALT_BYTES: Final = 16
 FIELD_CHARS_MAX: Final = 600
@@ -38,7 +37,7 @@ _NODE: Final = Tag("consilium/vaccination/node/1")
 
 
 class Field(codec.Wire, frozen=True):
-    """A field that is shown: its place among the leaves, and what it says."""
+    """A disclosed field: its leaf index, salt and text."""
 
     place: Annotated[int, msgspec.Meta(ge=0, lt=LEAVES)]
     salt: codec.Bytes16
@@ -46,8 +45,7 @@ class Field(codec.Wire, frozen=True):
 
 
 def texts_of(one: Vaccination) -> dict[str, str]:
-    """What a certificate says, by the fields' names. `complete` stands for itself: whoever is shown it alone reads
-    against what."""
+    """Return a vaccination's field texts by name. `complete` names the diseases, so it is meaningful on its own."""
     complete = {True: one.about, False: INCOMPLETE, None: ""}[one.is_complete]
     dose = "" if one.dose is None else str(one.dose)
     return {
@@ -66,8 +64,7 @@ def texts_of(one: Vaccination) -> dict[str, str]:
 
 
 def vaccination_of(texts: Mapping[str, str]) -> Vaccination:
-    """The same the other way round, of all fields. Raises ValueError or KeyError where they are not as `texts_of`
-    writes them."""
+    """Rebuild a vaccination from all its field texts. Raises ValueError or KeyError if they are malformed."""
     dose, _, doses = texts["dose"].partition(" of ")
     return Vaccination(
         name=texts["name"],
@@ -85,7 +82,7 @@ def vaccination_of(texts: Mapping[str, str]) -> Vaccination:
 
 
 def salted(secret: bytes, texts: Mapping[str, str]) -> list[Field]:
-    """All leaves of a certificate, of its secret (32 bytes)."""
+    """Build all salted leaves of a certificate from its 32-byte secret."""
     said = [texts[one] for one in NAMES]
     said += [""] * (LEAVES - len(said))
     whole = _SAID.digest(codec.encode(said))
@@ -94,8 +91,7 @@ def salted(secret: bytes, texts: Mapping[str, str]) -> list[Field]:
 
 
 def root_of(shown: Sequence[Field], hidden: Sequence[bytes] = ()) -> bytes | None:
-    """The root (32 bytes) under which the shown fields hang, with the hashes of the others; None where they do not fit
-    together."""
+    """Compute the 32-byte root from the disclosed fields and hidden hashes, or return None if they are inconsistent."""
     found = _rooted(shown, hidden, frozenset())
     return None if found is None else found.digest
 
@@ -103,13 +99,13 @@ def root_of(shown: Sequence[Field], hidden: Sequence[bytes] = ()) -> bytes | Non
 def hidden_beside(
     shown: Sequence[Field], hidden: Sequence[bytes], kept: Collection[int]
 ) -> list[bytes] | None:
-    """The hashes of all that is hidden where only the fields at these places are shown any more; None as above."""
+    """Return the hidden hashes needed to disclose only the `kept` leaves, or None if the input is inconsistent."""
     found = _rooted(shown, hidden, frozenset(kept))
     return None if found is None else found.hidden
 
 
 class _Part(NamedTuple):
-    """A part of the tree: its hash, and the hashes that stand for what is hidden in it."""
+    """A subtree's hash, and the hashes that represent its hidden leaves."""
 
     digest: Digest
     hidden: list[bytes]
@@ -127,7 +123,7 @@ def _rooted(shown: Sequence[Field], hidden: Sequence[bytes], kept: frozenset[int
 def _part(
     shown: Sequence[Field], hidden: Iterator[bytes], kept: frozenset[int], places: range
 ) -> _Part | None:
-    """Of the leaves at these places. Where none is shown, the next hidden hash stands for them."""
+    """Hash the subtree over these leaf indexes. If none is disclosed, use the next hidden hash."""
     if not shown:
         digest = next(hidden, None)
         return None if digest is None else _Part(Digest(digest), [digest])

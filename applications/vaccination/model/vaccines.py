@@ -1,7 +1,7 @@
-"""What a vaccine is against, by its code of CVX, ATC or SNOMED CT.
+"""Validate CVX, ATC and SNOMED CT vaccine codes and look up their target diseases.
 
-`vaccines.json` has the illnesses by code; an ATC code counts for those below it. A code that is sound and not in the
-table is taken all the same: new vaccines come every year.
+`vaccines.json` maps codes to diseases, and an ATC code also covers its subcodes. A well-formed code that is not in
+the table is accepted, because new vaccines appear every year.
 
 Sources: CDC's code set CVX with its vaccine groups, WHO's ATC index (J07), and KBV's map from SNOMED CT to ATC.
 """
@@ -19,7 +19,7 @@ SYSTEMS: Final = {
     "atc": "http://www.whocc.no/atc",
     "snomed": "http://snomed.info/sct",
 }
-"""How each is called here, and in FHIR."""
+"""The FHIR URI of each code system."""
 ALIASES: Final = {
     **{uri: name for name, uri in SYSTEMS.items()},
     "http://fhir.de/codesystem/bfarm/atc": "atc",
@@ -40,7 +40,7 @@ _SNOMED: Final = re.compile(r"[1-9][0-9]{5,17}")
 
 
 class Code(NamedTuple):
-    """A vaccine's code, and which of the three systems it is of."""
+    """A vaccine code and its code system."""
 
     system: str
     code: str
@@ -50,8 +50,10 @@ class Code(NamedTuple):
 
 
 def code_of(system: str, text: str) -> Code | None:
-    """A code as a system writes it; None where that system is not known here. Without a system, its form says which it
-    is. Raises ValueError, with the reason, for what is no vaccine's code."""
+    """Parse a vaccine code, or return None if its system is unsupported. Without a system, infer it from the form.
+
+    Raises ValueError with the reason if it is not a valid vaccine code.
+    """
     name = system.strip().casefold()
     known = ALIASES.get(name, name if name in SYSTEMS else "")
     if name and not known:
@@ -61,25 +63,27 @@ def code_of(system: str, text: str) -> Code | None:
         known = "atc" if _ATC_LIKE.fullmatch(text) else "cvx" if _CVX.fullmatch(text) else "snomed"
     if known == "cvx":
         if not _CVX.fullmatch(text):
-            raise ValueError(f"{text[:40]!r} is no code of CVX, which has up to 3 digits")
+            raise ValueError(f"{text[:40]!r} is not a CVX code, which has up to 3 digits")
         text = f"{int(text):02}"
         if text in _table()["none"]:
-            raise ValueError(f"CVX {text} is no vaccine")
+            raise ValueError(f"CVX {text} is not a vaccine")
     elif known == "atc":
         if not _ATC.fullmatch(text):
-            raise ValueError(f"{text[:40]!r} is no vaccine: their ATC codes begin with J07")
+            raise ValueError(f"{text[:40]!r} is not a vaccine: their ATC codes begin with J07")
     elif not _SNOMED.fullmatch(text) or _check(text):
-        raise ValueError(f"{text[:40]!r} is no code: a digit is wrong, or it says no system such as cvx|208")
+        raise ValueError(
+            f"{text[:40]!r} is not a valid code: a digit is wrong, or the system is missing, as in cvx|208"
+        )
     return Code(known, text)
 
 
 def is_atc(text: str) -> bool:
-    """Whether it looks like a code of ATC, as no name of a vaccine does."""
+    """Return whether the text has the form of an ATC code, which no vaccine name has."""
     return _ATC_LIKE.fullmatch(text.strip().upper()) is not None
 
 
 def against(code: Code) -> tuple[str, ...]:
-    """The illnesses, in the order of their names; none where the table has no such code."""
+    """Return a code's target diseases in name order, or an empty tuple if the code is not in the table."""
     table: dict[str, tuple[str, ...]] = _table()[code.system]
     if code.system != "atc":
         return table.get(code.code, ())
@@ -97,20 +101,20 @@ def _table() -> dict[str, Any]:
     return {**found, "none": frozenset(read["no_vaccines"])}
 
 
-# --- the check digit of SNOMED CT, which is Verhoeff's ----------------------------------------------------------------
+# --- SNOMED CT's Verhoeff check digit ---------------------------------------------------------------------------------
 
 _TURN: Final = (1, 5, 7, 6, 2, 8, 3, 0, 9, 4)
 
 
 def _times(one: int, other: int) -> int:
-    """In the group of the ten symmetries of a pentagon."""
+    """Multiply two elements of the dihedral group D5."""
     if one < 5:
         return (one + other) % 5 if other < 5 else 5 + (one + other) % 5
     return 5 + (one - other) % 5 if other < 5 else (one - other) % 5
 
 
 def _check(digits: str) -> int:
-    """0 where the last digit fits the others."""
+    """Return the Verhoeff checksum, which is 0 if the check digit is correct."""
     total = 0
     for place, digit in enumerate(reversed(digits)):
         number = int(digit)

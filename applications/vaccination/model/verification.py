@@ -1,11 +1,11 @@
-"""What a certificate proves, with the genesis document alone: no node, no network, no clock.
+"""Verify a certificate offline with only the genesis document: no node, network or clock is needed.
 
     checked = check(read(raw), genesis)
     checked.texts["complete"], checked.called, checked.certified_ms
 
-The receipt in it says that the network let an institution certify a root, and what its issuer calls the institution;
-the fields that are shown hang under that root. What became of the certificate since then, only a later state says:
-`client.refresh` asks a node for one, with its own receipt.
+The embedded receipt proves that an authorised institution certified a Merkle root, and proves its name. The
+disclosed fields are verified against that root. A later correction or withdrawal shows only in a newer state
+receipt, which `client.refresh` gets from a node.
 """
 
 from __future__ import annotations
@@ -36,8 +36,10 @@ BODIES: Final[dict[str, type[contract.Certify] | type[contract.Correct]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """What is proved. `texts` are the fields that are shown. The institution is `called` so by its issuer. It certified
-    this at `certified_ms`, and stood by it at `stood_ms` (block time); `key` is the certificate's own."""
+    """A verified certificate: its disclosed `texts`, its `key`, and its institution with the vouched name `called`.
+
+    It was certified at `certified_ms` and was still valid at `stood_ms` (block times).
+    """
 
     texts: dict[str, str]
     institution: bytes
@@ -49,18 +51,19 @@ class Checked:
 
 
 def check(shown: Certificate, genesis: Genesis, trusted: bytes | None = None) -> Checked:
-    """See the module; `trusted` is as for `verify_receipt`.
+    """Verify a certificate against the genesis document. `trusted` is as for `verify_receipt`.
 
-    Raises Refused `vaccination.not_proved`, `vaccination.other_network`, `vaccination.withdrawn` and
-    `vaccination.corrected` where it has a later state that says so, `receipt.untrusted`.
+    Raises:
+        Refused: `vaccination.not_proved`, `vaccination.other_network` or `receipt.untrusted`;
+            `vaccination.withdrawn` or `vaccination.corrected` if its later state receipt says so.
     """
     proved = _verified(shown.proof, genesis, trusted)
     root = fields.root_of(shown.shown, shown.hidden)
     if root is None:
-        raise NOT_PROVED("fields are missing, or stand twice")
+        raise NOT_PROVED("fields are missing or duplicated")
     found = _certified(proved, root)
     if shown.secret is not None and certificate.signing_key(shown).public != found.key:
-        raise NOT_PROVED("the secret is another certificate's")
+        raise NOT_PROVED("the secret belongs to another certificate")
     stood_ms = proved.time_ms if shown.stood is None else _stood(shown.stood, found, genesis, trusted)
     return Checked(
         shown.texts,
@@ -75,7 +78,7 @@ def check(shown: Certificate, genesis: Genesis, trusted: bytes | None = None) ->
 
 @dataclass(frozen=True, slots=True)
 class _Found:
-    """A certification in a transaction that took effect."""
+    """A certification found in a successful transaction."""
 
     institution: bytes
     called: str
@@ -95,9 +98,9 @@ def _verified(receipt: bytes, genesis: Genesis, trusted: bytes | None) -> Proved
 
 
 def _certified(proved: Proved, root: bytes) -> _Found:
-    """The certification of this root."""
+    """Find the certification of this root in a proved transaction."""
     if proved.transaction is None or proved.leaf is None or proved.leaf.code != OK:
-        raise NOT_PROVED("its receipt is of something else")
+        raise NOT_PROVED("its receipt is not for a successful transaction")
     pairs = zip(proved.transaction.operations, proved.leaf.results, strict=True)
     for operation, result in pairs:
         kind = BODIES.get(operation.name)
@@ -107,22 +110,22 @@ def _certified(proved: Proved, root: bytes) -> _Found:
         if body.root == root:
             called = codec.decode(result, contract.Certified, RESULT_BYTES_MAX).called
             return _Found(proved.transaction.sender, called, body.key, root)
-    raise NOT_PROVED("what it says is not what was certified")
+    raise NOT_PROVED("its contents differ from what was certified")
 
 
 def _stood(receipt: bytes, found: _Found, genesis: Genesis, trusted: bytes | None) -> int:
-    """When the institution stood by it, by the receipt of a later state."""
+    """Verify a later state receipt and return the block time at which the certificate was still valid."""
     proved = _verified(receipt, genesis, trusted)
     if proved.key != contract.CERTIFICATES.key(found.institution, found.key):
         raise NOT_PROVED("the receipt of its state is about something else")
     if proved.value is None:
-        raise NOT_PROVED(f"it did not stand yet at {proved.time_ms} ms, of which the receipt of its state is")
+        raise NOT_PROVED(f"its state receipt is from {proved.time_ms} ms, before it was certified")
     require_standing(contract.CERTIFICATES.decode(proved.value), found.root)
     return proved.time_ms
 
 
 def is_of(receipt: bytes, genesis: Genesis, institution: bytes, root: bytes) -> bool:
-    """Whether a receipt proves that this institution certified this root."""
+    """Return whether a receipt proves that this institution certified this root."""
     try:
         return _certified(_verified(receipt, genesis, None), root).institution == institution
     except Refused:
@@ -130,8 +133,7 @@ def is_of(receipt: bytes, genesis: Genesis, institution: bytes, root: bytes) -> 
 
 
 def require_standing(known: contract.Certificate, root: bytes) -> None:
-    """That the institution stands by this very certificate. Raises Refused `vaccination.withdrawn`,
-    `vaccination.corrected`."""
+    """Raise `vaccination.withdrawn` or `vaccination.corrected` unless this exact certificate is current."""
     if known.state == "withdrawn":
         raise contract.WITHDRAWN()
     if known.state == "corrected" or known.root != root:

@@ -209,7 +209,7 @@ async def test_pictures_are_read_in_any_order_and_say_which_is_missing(
         qr_codes.read(texts[2:])
     with pytest.raises(Refused, match="belong to 2 certificates"):
         qr_codes.read([texts[0], *qr_codes.write(other)[1:]])
-    with pytest.raises(Refused, match="scan the pictures again"):
+    with pytest.raises(Refused, match="scan the QR codes again"):
         qr_codes.read([*texts[:-1], texts[-1][:-9]])
     with pytest.raises(Refused, match="cut off"):
         qr_codes.read([texts[0][:28]])
@@ -227,7 +227,7 @@ async def test_an_entry_for_a_door_fits_into_one_picture() -> None:
         (b"", "it is empty"),
         (b"\x89PNG\r\n", "it is a picture: scan"),
         (b"Dear Ada", "it is a text"),
-        (b"\x93\xff\xfe\x80", "something else"),
+        (b"\x93\xff\xfe\x80", "unknown format"),
         (certificate.MAGIC + b"\x96\x01\xc0", "a part of it is missing"),
     ],
 )
@@ -246,13 +246,13 @@ def test_a_certificate_of_a_newer_program_says_so() -> None:
 @pytest.mark.parametrize(
     ("changes", "says"),
     [
-        ({"day": DAY + timedelta(days=3)}, "has not come yet"),
+        ({"day": DAY + timedelta(days=3)}, "is in the future"),
         ({"dose": 3}, "no dose 3 of 2: a booster is dose 3 of 3"),
         ({"dose": None}, "which of 2 doses"),
         ({"codes": ()}, "'Comirnaty' has no code: write one of CVX"),
-        ({"born": DAY + timedelta(days=1)}, "after the vaccination on .*changed places"),
+        ({"born": DAY + timedelta(days=1)}, "after the vaccination on .*the dates may be swapped"),
         ({"born": date(1870, 1, 1)}, "older than 130"),
-        ({"name": " "}, "nobody is named"),
+        ({"name": " "}, "the name is missing"),
         ({"place": "x" * 200}, "the place has more than"),
     ],
 )

@@ -82,7 +82,7 @@ def test_a_vaccination_is_certified_shown_and_checked() -> None:
     assert claim == "Ada Example is completely vaccinated: COVID-19."
     assert by.startswith(f"{CALLED} certified that on ")
     assert "as of" in as_of
-    assert "corrected or taken back" in rest
+    assert "corrected or withdrawn" in rest
     assert "identity card" in rest
 
 
@@ -178,7 +178,7 @@ def test_the_paper_that_was_corrected_does_not_take_back_the_right_one() -> None
     with_ada()
     refused = Corrected(corrected).run(commands.app, "withdraw", "ada.vaccination", status=1)["error"]
     assert refused["code"] == "vaccination.corrected"
-    assert "name the newer one" in refused["detail"]
+    assert "give the newer certificate" in refused["detail"]
 
 
 def test_the_folder_of_a_node_has_the_genesis_file() -> None:
@@ -215,10 +215,10 @@ def test_an_export_is_what_hospitals_read() -> None:
 @pytest.mark.parametrize(
     ("typed", "says"),
     [
-        (("--name", "Ada"), "not said: --born, --code"),
+        (("--name", "Ada"), "missing: --born, --code"),
         ((*ADA[:-1], "3 of 2"), "a booster is dose 3 of 3"),
-        ((*ADA, "--day", "2031-01-01"), "has not come yet"),
-        ((*ADA, "--day", "1980-01-01"), "perhaps they changed places"),
+        ((*ADA, "--day", "2031-01-01"), "is in the future"),
+        ((*ADA, "--day", "1980-01-01"), "the dates may be swapped"),
         (("--name", "Ada", "--born", "1985-03-02", "--code", "N02BE01"), "begin with J07"),
     ],
 )

@@ -63,10 +63,10 @@ def test_codes_are_known_by_their_system_or_their_form(system: str, text: str, f
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("N02BE01", "no vaccine: their ATC codes begin with J07"),
-        ("998", "CVX 998 is no vaccine"),
+        ("N02BE01", "not a vaccine: their ATC codes begin with J07"),
+        ("998", "CVX 998 is not a vaccine"),
         ("1119349008", "a digit is wrong"),
-        ("Comirnaty", "says no system"),
+        ("Comirnaty", "the system is missing"),
     ],
 )
 def test_what_is_no_vaccine_is_told(text: str, says: str) -> None:

@@ -66,7 +66,7 @@ def test_one_row_that_is_wrong_is_named_and_the_others_are_taken() -> None:
     assert good.found is not None
     assert [one.where for one in bad] == ["line 3", "line 4"]
     assert "'yesterday' is not a date: write it like 2026-03-02" in str(bad[0].refusal)
-    assert "no code of CVX" in str(bad[1].refusal)
+    assert "not a CVX code" in str(bad[1].refusal)
 
 
 def test_a_row_that_an_unquoted_comma_shifted_is_refused() -> None:
@@ -136,7 +136,7 @@ def test_doses_as_people_write_them(text: str, dose: tuple[int | None, int | Non
         (b"", "it is empty"),
         (b"a,b,c\n1,2,3\n", "no row names the columns"),
         (b"name,cvx,dose\nAda,208,1\n", "no column for: born, day"),
-        (b"name,born,cvx,day\n", "nothing stands below"),
+        (b"name,born,cvx,day\n", "no rows below the header"),
         (b"PK\x03\x04\x00\x00zip", "save it as CSV"),
     ],
 )
@@ -165,13 +165,13 @@ def immunization(**changes: Any) -> bytes:
     ("changes", "says"),
     [
         ({"status": "not-done"}, "status: it is not-done: nothing was given"),
-        ({"primarySource": False}, "somebody else gave it, and certifies it"),
+        ({"primarySource": False}, "another provider gave this vaccination"),
         ({"contained": None}, "does not have the patient: export both together"),
-        ({"occurrenceDateTime": "2023-11"}, "no whole day"),
+        ({"occurrenceDateTime": "2023-11"}, "not a full date"),
         ({"occurrenceDateTime": None}, "occurrenceDateTime: missing"),
         (
             {"vaccineCode": {"coding": [{"system": "http://hl7.org/fhir/sid/cvx", "code": "998"}]}},
-            "is no vaccine",
+            "is not a vaccine",
         ),
     ],
 )

@@ -1,4 +1,4 @@
-"""`consilium visit`: hours, bookings and visits, in a few words each."""
+"""The `consilium visit` commands that offer appointments and manage video visits."""
 
 from __future__ import annotations
 
@@ -45,22 +45,22 @@ VisitArgument = Annotated[
 Practitioner = Annotated[Wallet, Made(parsers.practitioner)]
 
 
-# --- what is offered ------------------------------------------------------------------------------------------------
+# --- availability -----------------------------------------------------------------------------------------------------
 
 
 @app.command("permit", epilog=example("consilium visit permit 'Dr Lee' DE --until 1y --node demo/node-3"))
 @signed(by=anybody)
 async def permit(
     session: Session,
-    who: Annotated[bytes, argument("WHO", "Which practitioner.", parser=identity_id)],
+    who: Annotated[bytes, argument("WHO", "The practitioner to authorise.", parser=identity_id)],
     region: Annotated[
-        str, argument("REGION", "Where patients are: DE, DE-BY, US-CA.", parser=parsers.region)
+        str, argument("REGION", "The region where the patients are: DE, DE-BY, US-CA.", parser=parsers.region)
     ],
     until: options.Until,
 ) -> Answer:
-    """Let a practitioner see patients who are in a region, as an institution with the role issuer.
+    """Authorise a practitioner to see patients in a region. Requires the issuer role.
 
-    A country's permit holds in all its parts. Said again with another end, it replaces the first.
+    A permit for a country covers all its subdivisions. Run it again to change the end date.
     """
     done = await client.permit(session, who, region, until)
     value = {"practitioner": who.hex(), "region": region, "until_ms": until, **committed(done)}
@@ -74,13 +74,15 @@ async def form(
     document: Annotated[
         bytes,
         argument(
-            "DIGEST", "What `consilium documents publish` answered.", parser=digits(32, "a document's digest")
+            "DIGEST",
+            "The digest printed by `consilium documents publish`.",
+            parser=digits(32, "a document's digest"),
         ),
     ],
 ) -> Answer:
-    """Say which of your published documents patients agree to when they join a visit.
+    """Set the published consent form that patients agree to when they join a visit.
 
-    From then on it cannot be withdrawn. Whoever booked before reads the new one before joining.
+    The document can no longer be withdrawn. Patients who have already booked read the new form before joining.
     """
     done = await client.form(session, document)
     return Answer(
@@ -105,7 +107,7 @@ async def offer(
         int,
         argument(
             "WHEN",
-            "When the first place begins, in your own time: 'tomorrow 9:00', '2026-12-28 14:00'.",
+            "The start of the first slot, in your time zone: 'tomorrow 9:00', '2026-12-28 14:00'.",
             parser=parsers.moment,
         ),
     ],
@@ -114,19 +116,20 @@ async def offer(
         option("--minutes", "How long one visit lasts.", min=contract.MINUTES_MIN, max=contract.MINUTES_MAX),
     ] = 20,
     places: Annotated[
-        int, option("--places", "So many, one after the other.", min=1, max=contract.PLACES_MAX)
+        int, option("--places", "The number of consecutive slots.", min=1, max=contract.PLACES_MAX)
     ] = 1,
     fee: Annotated[
         str | None, option("--fee AMOUNT", "What a visit costs: '40 EUR'.", show_default="none")
     ] = None,
     notice: Annotated[
-        str, option("--notice TIME", "Who cancels later than that before the start owes the fee.")
+        str,
+        option("--notice TIME", "The cancellation notice period. A patient who cancels later owes the fee."),
     ] = "24h",
 ) -> Answer:
-    """Offer hours of a clinician, whose wallet signs for them. Patients book the places from home.
+    """Offer a clinician's appointment slots for patients to book from home. The clinician's wallet co-signs.
 
-    The wallet needs a licence that is bound to its key (`consilium credentials prove`). Nobody is offered twice for the
-    same time, at whatever institution.
+    The wallet needs a licence that is bound to its key (`consilium credentials prove`). A clinician cannot be
+    offered twice for the same time, even by different institutions.
     """
     await parsers.warn_of_clocks(session, report)
     await parsers.require_ahead(session, begins)
@@ -136,7 +139,7 @@ async def offer(
         session, practitioner, licence, begins, minutes=minutes, places=places, fee=costs
     )
     if await session.state(contract.FORMS, session.identity) is None:
-        report.note("Nobody can book until you name a form of consent: consilium visit form")
+        report.note("Patients cannot book until you set a consent form: consilium visit form")
     value = {"offer": made.hex(), "from_ms": begins, "minutes": minutes, "places": places, **committed(done)}
     several = "one visit" if places == 1 else f"{places} visits"
     return Answer(value, f"{several} of {minutes} minutes from {written(begins)} on: offer {made.hex()}")
@@ -148,14 +151,14 @@ async def withdraw(
     session: Session,
     offer: Annotated[bytes, argument("OFFER", "The offer's id.", parser=identifier("an offer's id"))],
 ) -> Answer:
-    """Let nobody book these hours any more. Visits that were booked stand, until you cancel them."""
+    """Close an offer to new bookings. Existing bookings remain until you cancel them."""
     done = await client.withdraw(session, offer)
     left = await session.state(contract.OFFERS, offer)
     taken = 0 if left is None else sum(one is not None for one in left.places)
     told = (
-        "the hours are free again"
+        "the clinician's time is free again"
         if not taken
-        else f"{plural(taken, 'visit')} booked already: cancel them, and say it again"
+        else f"{plural(taken, 'visit')} booked already: cancel them, then run this command again"
     )
     return Answer({"offer": offer.hex(), "taken": taken, **committed(done)}, told)
 
@@ -172,12 +175,14 @@ async def withdraw(
 @signed(by=anybody)
 async def list_(
     session: Session,
-    days: Annotated[int, option("--days", "So many days before and after today.", min=1, max=30)] = 7,
+    days: Annotated[
+        int, option("--days", "The number of days to show before and after today.", min=1, max=30)
+    ] = 7,
     names: Annotated[
-        bool, option("--names", "Who comes, too: names and phones, as they wrote them to you.")
+        bool, option("--names", "Include the names and phone numbers that patients gave you.")
     ] = False,
 ) -> Answer:
-    """List the visits at your institution: who has joined, and what follows."""
+    """List your institution's visits, with who has joined and the next step."""
     time_ms = await session.tip_ms()
     found = await client.visits(session, session.identity, time_ms - days * DAY_MS, time_ms + days * DAY_MS)
     letters = await client.letters_of(session, found) if names else None
@@ -200,16 +205,17 @@ async def end(
         bool, option("--missed", "The patient did not come, and the clinician waited ten minutes.")
     ] = False,
 ) -> Answer:
-    """Say what became of a visit, with the clinician's word: it took place, or the patient missed it.
+    """Record a visit as completed or missed, signed by the clinician.
 
-    The fee is yours once the patient agrees, or has not objected for a day (`settle`). For a missed visit it is yours
-    at once."""
+    The fee is due once the patient confirms or has not objected for a day (`settle`). For a missed visit it is due
+    immediately.
+    """
     found = await client.show(session, visit)
     owed = "the fee is owed" if found.fee else "there is no fee"
     told = f"missed: {owed}" if missed else "ended; for a day the patient can object"
     value = {"visit": visit.hex(), "missed": missed}
     is_again = found.visit.state == ("missed" if missed else "ended")
-    if is_again and found.visit.clinic == session.identity:  # typed again, because no answer came
+    if is_again and found.visit.clinic == session.identity:  # a retry after a lost response
         return Answer({**value, "is_again": True}, f"visit {visit.hex()}: {told}")
     desk = parsers.desk(found, practitioner, session.chain_id)
     done = await client.end(session, desk, visit, missed=missed)
@@ -228,18 +234,21 @@ async def settle(
     visit: Annotated[
         bytes | None,
         argument(
-            "[VISIT]", "One visit alone.", parser=identifier("a visit's id"), show_default="all that can be"
+            "[VISIT]",
+            "Settle only this visit.",
+            parser=identifier("a visit's id"),
+            show_default="all that are ready",
         ),
     ] = None,
 ) -> Answer:
-    """Settle visits at your institution: take the fees that are owed, and give back what nobody will owe.
+    """Settle your institution's visits: collect the fees that are due and refund the rest.
 
-    Do it once a day. Fees that you leave go back to the patients two weeks after the visit.
+    Run it once a day. Uncollected fees return to the patients two weeks after the visit.
     """
     if visit is not None:
         one, time_ms = await client.show(session, visit), await session.tip_ms()
         if one.visit.clinic == session.identity and one.follows(time_ms) in ("free", "owed"):
-            await client.tidy_one(session, one, time_ms)  # its money may still wait
+            await client.tidy_one(session, one, time_ms)  # its fee may still be in escrow
         else:
             await client.settle(session, visit)
         return Answer({"visits": [visit.hex()]}, f"visit {visit.hex()} is settled")
@@ -251,7 +260,7 @@ async def settle(
 @app.command("clear", epilog=example("consilium visit clear --node demo/node-0"))
 @signed(by=anybody)
 async def clear(session: Session) -> Answer:
-    """Remove your institution's visits and offers from the ledger that ended thirty days ago."""
+    """Remove your institution's visits and offers from the ledger once they are thirty days past."""
     ids = dict[bytes, None]()
     async for item in events_of(session.rpc, (contract.HOURS.name, contract.CHANGED.name), session.identity):
         if item.event.kind == contract.HOURS.name:
@@ -276,21 +285,26 @@ async def clear(session: Session) -> Answer:
 async def cancel(
     session: Session,
     visit: patient.Whose,
-    yes: Annotated[bool, variant(options.Yes, "Do not ask, even where the fee is owed.")] = False,
+    yes: Annotated[
+        bool, variant(options.Yes, "Do not ask for confirmation, even if the fee is owed.")
+    ] = False,
 ) -> Answer:
-    """Cancel a visit: as the clinic by its id, or as the patient with the slip.
+    """Cancel a visit: as the clinic by its id, or as the patient with the booking code.
 
-    What the clinic cancels costs nothing. A patient who cancels later than the notice owes the fee.
+    If the clinic cancels, there is no charge. A patient who cancels within the notice period owes the fee.
     """
     identifier = visit.visit if isinstance(visit, Slip) else visit
     found = await client.show(session, identifier)
     time_ms, is_patient = await session.tip_ms(), isinstance(visit, Slip)
     was_late = is_patient and found.was_cancelled_late(time_ms)
     value = {"visit": identifier.hex(), "owed": was_late, "is_again": True}
-    if found.visit.state != "cancelled" and not was_late:  # else it is typed again, because no answer came
+    if found.visit.state != "cancelled" and not was_late:  # otherwise this is a retry
         is_asked = is_patient and found.is_late(time_ms) and not yes and sys.stdin.isatty()
         if is_asked and not await client.obstacles(session, [found]):
-            told = f"You could cancel before {written(found.notice_ms)}. Now the fee is owed all the same. Cancel?"
+            told = (
+                f"Free cancellation ended at {written(found.notice_ms)}, so you will still owe the fee. "
+                "Cancel?"
+            )
             typer.confirm(told, abort=True, err=True)
         done = await client.cancel(session, visit)
         owed = (await client.show(session, identifier)).visit.state == "missed"
@@ -310,13 +324,16 @@ async def cancel(
 )
 @signed(by=patient.whoever)
 async def show(session: Session, report: Report, visit: patient.Whose) -> Answer:
-    """Show a visit: when it is, who has joined, what follows. Patient and clinic also see what the patient wrote."""
+    """Show a visit's time, attendance and next step. The patient and clinic also see the booking details."""
     own = visit if isinstance(visit, Slip) else None
     found = await client.show(session, visit.visit if isinstance(visit, Slip) else visit)
     is_reader = own is not None or found.visit.clinic == session.identity
     letter = (await client.letters_of(session, [found], own)).get(found.id) if is_reader else None
     if is_reader and letter is None:
-        report.note("What the patient wrote is not here. They send it again: consilium visit book … --slip")
+        report.note(
+            "The patient's booking details are missing. They can resend them with: consilium visit book … "
+            "--slip"
+        )
     prices = await plugins.offered("prices")(session)
     why = (await client.obstacles(session, [found])).get(found.id)
     return output.details(found, letter, prices, await session.tip_ms(), why)

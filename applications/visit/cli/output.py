@@ -1,4 +1,4 @@
-"""What people are told about visits, in their own time."""
+"""Text and JSON output of the `consilium visit` commands, in the reader's time zone."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ from consilium.ledger.api import Refused
 
 FOLLOWS: Final[Mapping[Follows, str]] = {
     "agree": "the patient says that it did not take place: nothing is owed, unless they agree after all (`confirm`)",
-    "come": "both sides join, from fifteen minutes before the start on (`join`)",
+    "come": "both sides join, from fifteen minutes before the start (`join`)",
     "free": "it is over, and nothing is owed",
-    "owed": "the fee is owed, if there is one: the clinic has it, or takes it (`settle`)",
-    "say": "the clinician says what became of it (`end`)",
+    "owed": "any fee is owed: the clinic has collected it, or can collect it (`settle`)",
+    "say": "the clinician records the outcome (`end`)",
     "settle": "the clinic settles it (`settle`)",
     "wait": "the clinician says that it took place; for a day the patient can object (`object`) or agree (`confirm`)",
 }
@@ -40,15 +40,15 @@ NEXT: Final[Mapping[Follows, str]] = {
     "come": "both join",
     "free": "nothing is owed",
     "owed": "done",
-    "say": "say what became of it",
+    "say": "record the outcome",
     "settle": "settle it",
     "wait": "a day to object",
 }
-"""The same in a column."""
+"""Short forms of FOLLOWS for table columns."""
 
 
 def _waits_for(found: Found, time_ms: int, obstacle: Refused | None) -> tuple[str, str]:
-    """What a visit waits for, in a column and in a sheet. Whoever has joined need not join again."""
+    """Return a visit's next step in a short and a long form, taking into account who has already joined."""
     if obstacle is not None:
         lacks = "licence" if obstacle.code == contract.NOT_LICENSED.code else "permit"
         return f"no {lacks}: cancel it", f"it cannot take place, and nothing is owed. {obstacle.entry.cause}"
@@ -62,7 +62,7 @@ def _waits_for(found: Found, time_ms: int, obstacle: Refused | None) -> tuple[st
 
 
 def price(offer: contract.Offered, prices: Mapping[bytes, Priced]) -> str:
-    """What a place costs."""
+    """Format the fee for one slot."""
     if offer.currency is None:
         return "none"
     known = prices.get(offer.currency)
@@ -70,7 +70,7 @@ def price(offer: contract.Offered, prices: Mapping[bytes, Priced]) -> str:
 
 
 def places(found: Sequence[Hours], prices: Mapping[bytes, Priced], time_ms: int) -> Answer:
-    """The free places of a clinic, a line for each offer and each of the reader's days, the earliest first."""
+    """Format a clinic's free slots with one row per offer and local day, earliest first."""
     found = sorted(found, key=lambda one: one.begins_ms(min(one.free(time_ms), default=0)))
     value = [
         {
@@ -102,14 +102,14 @@ def places(found: Sequence[Hours], prices: Mapping[bytes, Priced], time_ms: int)
 
 
 def _free_by_day(hours: Hours, time_ms: int) -> list[tuple[str, str]]:
-    """Days with their times: a clinic's afternoon may run past the reader's midnight."""
+    """Group an offer's free slots by the reader's local day, because an offer may span their midnight."""
     days = groupby(map(hours.begins_ms, hours.free(time_ms)), key=day)
     found = [(called, ", ".join(map(clock, times))) for called, times in days]
     return found or [(day(hours.offer.from_ms), "all taken")]
 
 
 def _zones(times_ms: Iterable[int]) -> str:
-    """The reader's zone, or both of its names where the clocks are changed on the way."""
+    """Return the name of the reader's time zone, or both names if daylight saving time changes in between."""
     return " and then ".join(dict.fromkeys(map(zone_of, sorted(times_ms))))
 
 
@@ -119,7 +119,7 @@ def visits(
     obstacles: Mapping[bytes, Refused],
     letters: Mapping[bytes, Letter] | None = None,
 ) -> Answer:
-    """A clinic's visits; with `letters`, who comes."""
+    """Format a clinic's visits, with the patients' details if `letters` is given."""
     if not found:
         return Answer([], "no visits in these days")
     values: list[dict[str, Any]] = []
@@ -143,7 +143,7 @@ def visits(
 
 
 def value(found: Found, time_ms: int, obstacle: Refused | None) -> dict[str, Any]:
-    """A visit as programs get it."""
+    """Return a visit as a JSON object."""
     why = None if obstacle is None else obstacle.code
     return {"visit": found.id.hex(), "follows": found.follows(time_ms), "obstacle": why, **plain(found.visit)}
 
@@ -155,7 +155,7 @@ def details(
     time_ms: int,
     obstacle: Refused | None,
 ) -> Answer:
-    """All about one visit."""
+    """Format the full details of one visit."""
     visit, offer = found.visit, found.offer
     rows = [
         ("visit", found.id.hex()),
@@ -164,7 +164,7 @@ def details(
         ("clinic", visit.clinic.hex()),
         ("state", visit.state),
         ("joined", _joined(visit)),
-        ("what follows", _waits_for(found, time_ms, obstacle)[1]),
+        ("next step", _waits_for(found, time_ms, obstacle)[1]),
         ("form", visit.form.hex()),
     ]
     if found.fee and visit.state == "booked" and time_ms < visit.from_ms and obstacle is None:

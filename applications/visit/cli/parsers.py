@@ -1,4 +1,4 @@
-"""What people type about visits: slips and ids, regions, fees, and a clinic's free times."""
+"""Parse the arguments of the `consilium visit` commands: booking codes, ids, regions, fees and times."""
 
 from __future__ import annotations
 
@@ -31,30 +31,29 @@ from consilium.formats import money
 from consilium.ledger.api import Refused, SigningKey
 
 APART_MS_MAX: Final = 2 * MINUTE_MS
-"""An idle network makes a block every half minute."""
+"""The clock difference that triggers a warning. An idle network produces a block every half minute."""
 NEXT: Final = 0
-"""Stands for the next free time."""
+"""The sentinel for the next free slot."""
 _REGION: Final = re.compile(r"[A-Z]{2}(-[A-Z0-9]{1,3})?")
 _DIGITS: Final = re.compile(r"[0-9a-fA-F…. ]+")
 
 PractitionerPassphraseFile = Annotated[
-    Path | None, option("--practitioner-passphrase-file FILE", "As --passphrase-file.")
+    Path | None, option("--practitioner-passphrase-file FILE", "Like --passphrase-file, for --practitioner.")
 ]
 
 
 def region(text: str) -> str:
-    """A country, or one of its parts, by ISO 3166: `DE`, `de-by`, `US CA`. Raises Refused `cli.bad_value`."""
+    """Normalise an ISO 3166 country or subdivision such as `DE`, `de-by` or `US CA`. Raises `cli.bad_value`."""
     code = re.sub(r"[\s_/-]+", "-", text.strip().upper())
     if not _REGION.fullmatch(code):
         raise Refused(
-            "cli.bad_value", f"{text[:40]!r}: give a country or its part by ISO 3166: DE, DE-BY, US-CA"
+            "cli.bad_value", f"{text[:40]!r}: give an ISO 3166 country or subdivision: DE, DE-BY, US-CA"
         )
     return code
 
 
 def moment(text: str) -> int:
-    """A day and a time of day, in the zone of whoever types it; or so long from now (`10m`), on the next whole
-    minute."""
+    """Parse a local date and time, or a duration from now such as `10m`, which is rounded up to a whole minute."""
     if is_duration(text):
         then_ms = wall_ms() + duration(text)
         return then_ms + -then_ms % MINUTE_MS
@@ -62,13 +61,12 @@ def moment(text: str) -> int:
 
 
 def wished(text: str) -> int:
-    """The same, or NEXT for the `next` free time."""
+    """Parse a time like `moment`, or return NEXT for `next` or `now`."""
     return NEXT if text.strip().lower() in ("next", "now") else moment(text)
 
 
 def whose(text: str) -> Slip | bytes:
-    """A visit, by the slip of its patient or by its id, whole or its first digits. Raises Refused `visit.bad_code`,
-    `cli.*`."""
+    """Parse a booking code, or a visit id or its prefix. Raises `visit.bad_code` or `cli.*`."""
     if _DIGITS.fullmatch(text.strip()) and len(text.strip()) <= 2 * ID_BYTES:
         return identifier("a visit's id")(text)
     return booking_token.read(text)
@@ -80,16 +78,15 @@ def practitioner(
     ],
     practitioner_passphrase_file: PractitionerPassphraseFile = None,
 ) -> Wallet:
-    """Who sees the patients."""
+    """Open the clinician's wallet."""
     return open_wallet(practitioner_wallet, practitioner_passphrase_file)
 
 
 def desk(found: Found, clinician: Wallet, chain_id: bytes) -> SigningKey:
-    """The key that speaks for the clinician in a visit, from the wallet that offered the hours. Raises Refused
-    `cli.bad_value` for another's."""
+    """Derive the clinician's session key for a visit. Raises `cli.bad_value` if another wallet made the offer."""
     made = desk_of(clinician, chain_id, found.visit.offer)
     if made.public != found.visit.desk:
-        whose = "" if found.offer is None else f": take that of {found.offer.practitioner.hex()}"
+        whose = "" if found.offer is None else f": use that of {found.offer.practitioner.hex()}"
         raise Refused(
             "cli.bad_value", f"these hours were offered with another wallet than --practitioner{whose}"
         )
@@ -97,8 +94,10 @@ def desk(found: Found, clinician: Wallet, chain_id: bytes) -> SigningKey:
 
 
 async def licence(session: Session, clinician: Wallet) -> bytes:
-    """The licence that is bound to a clinician's key. Raises Refused `visit.not_licensed`, which says how to get
-    one."""
+    """Return the licence bound to a clinician's key.
+
+    Raises `visit.not_licensed` with instructions if there is none.
+    """
     try:
         return await credentials.licence_of(session, clinician.identity, clinician.signing.public)
     except Refused as refusal:
@@ -111,7 +110,7 @@ async def licence(session: Session, clinician: Wallet) -> bytes:
 
 
 async def warn_of_clocks(session: Session, report: Report) -> None:
-    """Tell whoever typed a time where this computer's clock is not the network's: they would come too early or late."""
+    """Warn if this computer's clock differs from the network's, because the user would join too early or late."""
     block_ms, clock_ms = await session.tip_ms(), session.clock_ms
     if abs(clock_ms - block_ms) > APART_MS_MAX:
         here, there = local_times.written(clock_ms), local_times.written(block_ms)
@@ -119,18 +118,21 @@ async def warn_of_clocks(session: Session, report: Report) -> None:
 
 
 async def require_ahead(session: Session, begins_ms: int) -> None:
-    """That hours have not begun by the network's time. Raises Refused `cli.bad_value`."""
+    """Raise `cli.bad_value` unless the start is in the future by the network's time."""
     now_ms = await session.tip_ms()
     if begins_ms <= now_ms:
         there, now = local_times.written(begins_ms), local_times.written(now_ms)
         raise Refused(
-            "cli.bad_value", f"{there} is over: it is {now}. Give a time to come, or 10m for in ten minutes"
+            "cli.bad_value", f"{there} has passed: it is {now}. Give a future time, or 10m for in ten minutes"
         )
 
 
 async def fee(session: Session, text: str, notice_ms: int) -> Fee:
-    """A sum with its currency: the one in which the clinic has money, or else the only one of that code. Raises Refused
-    `money.*`, `accounts.no_money`, `accounts.several_currencies`."""
+    """Parse a fee. Its currency is the one with that code that the clinic holds, or else the only one with that code.
+
+    Raises:
+        Refused: `money.*`, `accounts.no_money` or `accounts.several_currencies`.
+    """
     amount, code = money.with_currency(text)
     if code is None:
         raise Refused("cli.bad_value", f"{text[:40]!r}: say in which currency, such as {amount[:20]} EUR")
@@ -147,8 +149,12 @@ async def fee(session: Session, text: str, notice_ms: int) -> Fee:
 async def free_place(
     session: Session, clinic: bytes, wanted_ms: int, practitioner: bytes | None, region: str
 ) -> tuple[Hours, int]:
-    """The free place at a clinic that begins then, or the next one, with a clinician who may see patients in that
-    region. Raises Refused `visit.no_such_time`, which tells what is free instead, or why nobody may."""
+    """Find the clinic's free slot at `wanted_ms`, or its next one, with a clinician who is authorised for the region.
+
+    Raises:
+        Refused: `visit.no_such_time` with the nearest free times, or the reason why the clinician cannot see the
+            patient.
+    """
     now_ms = await session.tip_ms()
     time_ms = wanted_ms or now_ms
     found = [
@@ -167,4 +173,4 @@ async def free_place(
         raise why
     near = sorted({begins_ms for begins_ms, _, _ in found}, key=lambda one: abs(one - time_ms))[:3]
     said = " or ".join(local_times.written(one) for one in sorted(near)) or "no other time in that week"
-    raise NO_SUCH_TIME(f"{local_times.written(time_ms)}; free is {said}")
+    raise NO_SUCH_TIME(f"{local_times.written(time_ms)}; available: {said}")

@@ -1,4 +1,4 @@
-"""`consilium visit` for patients, who need no identity here: their slip speaks for them."""
+"""The `consilium visit` commands for patients, who sign with their booking code and need no account."""
 
 from __future__ import annotations
 
@@ -38,11 +38,11 @@ from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
 
 UNCLEAR: Final = ("institutions.", "letters.", "rpc.", "vault.")
-"""After these a booking may stand, or not."""
+"""Prefixes of errors after which it is unknown whether the booking succeeded."""
 
 app = group()
 
-Clinic = Annotated[bytes, argument("CLINIC", "Which institution.", parser=identity_id)]
+Clinic = Annotated[bytes, argument("CLINIC", "The clinic's name or id.", parser=identity_id)]
 SlipArgument = Annotated[
     Slip, argument("SLIP", "The code or link from the booking: VISIT-…", parser=booking_token.read)
 ]
@@ -51,12 +51,13 @@ Whose = Annotated[
     argument("SLIP|VISIT", "The patient's code or link (VISIT-…), or the visit's id.", parser=parsers.whose),
 ]
 With = Annotated[
-    bytes | None, option("--with WHO", "Which clinician.", parser=identity_id, show_default="whoever is free")
+    bytes | None,
+    option("--with WHO", "The clinician.", parser=identity_id, show_default="any available clinician"),
 ]
 
 
 def at_home(node: Node) -> Signer:
-    """Somebody without an identity: the slip signs, and an institution's node hands it in."""
+    """Return a throwaway signer for a patient. The booking code signs, and an institution's node relays."""
     return Signer(Wallet.create("at home"))
 
 
@@ -66,7 +67,7 @@ def whoever(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Signer:
-    """The clinic of the node's folder; with an address alone, somebody at home."""
+    """Return the clinic's signer if `--node` is a folder, or a throwaway patient signer if it is only a URL."""
     try:
         return anybody(node, wallet_file, speaks_for, passphrase_file)
     except Refused as refusal:
@@ -80,7 +81,7 @@ def whoever(
 async def offers(
     session: Session,
     clinic: Clinic,
-    days: Annotated[int, option("--days", "From today on.", min=1, max=60)] = 7,
+    days: Annotated[int, option("--days", "The number of days to show, from today.", min=1, max=60)] = 7,
     who: With = None,
 ) -> Answer:
     """List a clinic's free times, in your own time zone."""
@@ -109,37 +110,43 @@ async def book(
         int,
         argument(
             "WHEN",
-            "One of the free times, in your own time: 'tomorrow 9:20'. Or the `next` one.",
+            "A free time in your time zone, such as 'tomorrow 9:20', or `next`.",
             parser=parsers.wished,
         ),
     ],
-    name: Annotated[str, option("--name TEXT", "Yours, as on an identity card.")],
+    name: Annotated[str, option("--name TEXT", "Your name, as on your identity document.")],
     region: Annotated[
-        str, option("--region REGION", "Where you will be then: DE, DE-BY, US-CA.", parser=parsers.region)
+        str,
+        option(
+            "--region REGION", "Where you will be during the visit: DE, DE-BY, US-CA.", parser=parsers.region
+        ),
     ],
-    phone: Annotated[str, option("--phone TEXT", "Where to call if the picture fails.")] = "",
-    born: Annotated[str, option("--born DATE", "Your birthday.")] = "",
-    reason: Annotated[str, option("--reason TEXT", "Why you come.")] = "",
-    voucher: Annotated[str | None, option("--voucher CODE", "What pays the fee, if there is one.")] = None,
+    phone: Annotated[str, option("--phone TEXT", "A number to call if the video fails.")] = "",
+    born: Annotated[str, option("--born DATE", "Your date of birth.")] = "",
+    reason: Annotated[str, option("--reason TEXT", "The reason for your visit.")] = "",
+    voucher: Annotated[
+        str | None, option("--voucher CODE", "The voucher that pays the fee, if there is one.")
+    ] = None,
     who: With = None,
     again: Annotated[
         Slip | None,
         option(
             "--slip SLIP",
-            "Where the line broke off: the slip that was shown, so that you book once.",
+            "To retry after a lost connection, give the booking code that was shown, so that you book only "
+            "once.",
             parser=booking_token.read,
             show_default="a new one",
         ),
     ] = None,
 ) -> Answer:
-    """Book a visit from home. You get a slip: keep it, it is all that speaks for you in this visit.
+    """Book a video visit from home. Keep the booking code that you receive: you need it to join or cancel.
 
-    Name, phone and reason are sealed for the clinic alone. The fee waits, and comes back unless the visit takes
-    place, you miss it, or you cancel too late.
+    Only the clinic can read your name, phone number and reason. The fee is held, and is returned unless the visit
+    takes place, you miss it, or you cancel too late.
     """
     name, phone, born, reason = (in_utf8(text).strip() for text in (name, phone, born, reason))
     if not name:
-        raise Refused("cli.bad_value", "--name is empty: the clinic has to know who comes")
+        raise Refused("cli.bad_value", "--name is empty: the clinic needs your name")
     for text in (name, phone, born):
         if len(text) > NAME_CHARS_MAX:
             raise Refused("cli.bad_value", f"{text[:40]!r}…: at most {NAME_CHARS_MAX} letters")
@@ -149,8 +156,10 @@ async def book(
         return await _booked(session, own)
     await parsers.warn_of_clocks(session, report)
     hours, place = await parsers.free_place(session, clinic, begins, who, region)
-    report.note(f"Your slip is {own.code}. Where the line breaks off, type the same again with --slip")
-    report.stands({"slip": own.code})  # also for who presses Ctrl-C
+    report.note(
+        f"Your booking code is {own.code}. If the connection fails, run the same command again with --slip"
+    )
+    report.stands({"slip": own.code})  # so that it is also shown after Ctrl-C
     try:
         await client.book(session, hours, place, written_down, region=region, voucher=voucher, own=own)
     except Refused as refusal:
@@ -161,7 +170,7 @@ async def book(
 
 
 async def _standing(session: Session, own: Slip) -> Found | None:
-    """What was booked with a slip, if anything was."""
+    """Return the visit booked with this code, or None."""
     try:
         return await client.show(session, own.visit)
     except Refused as refusal:
@@ -182,15 +191,15 @@ async def _booked(session: Session, own: Slip) -> Answer:
     if await session.tip_ms() < found.notice_ms:
         owed = f"If you cancel, do it before {written(found.notice_ms)}: later the fee is owed.\n"
     told = (
-        f"Booked for {written(found.visit.from_ms)}. Your slip is {own.code}\n{owed if found.fee else ''}"
-        f"The talk is in the portal: add /#/visit/{own.code} to its address.\n"
-        f"Before you join, read what you agree to: {_reading(found.visit.form)}"
+        f"Booked for {written(found.visit.from_ms)}. Your booking code is "
+        f"{own.code}\n{owed if found.fee else ''}The video call is in the portal: add /#/visit/{own.code} to "
+        f"its address.\nBefore you join, read the consent form: {_reading(found.visit.form)}"
     )
     return Answer(value, told)
 
 
 def _reading(form: bytes) -> str:
-    """The command that fetches a form of consent."""
+    """Return the command that downloads a consent form."""
     return f"consilium documents get {form.hex()} --out form.txt --node {naming.current().node}"
 
 
@@ -209,13 +218,13 @@ async def join(
         bool, option("--agree", "As the patient: you have read the clinic's form, and agree to it.")
     ] = False,
     practitioner: Annotated[
-        Path | None, option("--practitioner FILE", "As the clinician: the wallet that offered.")
+        Path | None, option("--practitioner FILE", "As the clinician: the wallet that signed the offer.")
     ] = None,
     practitioner_passphrase_file: parsers.PractitionerPassphraseFile = None,
 ) -> Answer:
-    """Sign that you are there, from fifteen minutes before the start on. Whoever does not counts as absent.
+    """Check in to a visit, from fifteen minutes before its start. Without this, you count as absent.
 
-    The talk itself is in the portal; this is for whoever talks in another way.
+    The portal does this when you join the video call. Use this command if you talk in another way.
     """
     identifier = visit.visit if isinstance(visit, Slip) else visit
     found = await client.show(session, identifier)
@@ -227,19 +236,18 @@ async def join(
     else:
         if practitioner is None:
             raise Refused(
-                "cli.bad_value", "give the patient's slip, or --practitioner with the clinician's wallet"
+                "cli.bad_value",
+                "give the patient's booking code, or --practitioner with the clinician's wallet",
             )
         desk = parsers.desk(found, open_wallet(practitioner, practitioner_passphrase_file), session.chain_id)
         done = await client.join(session, desk, visit=identifier)
-    return Answer(
-        {"visit": identifier.hex(), **committed(done)}, f"signed that you are there: {written(done.time_ms)}"
-    )
+    return Answer({"visit": identifier.hex(), **committed(done)}, f"checked in at {written(done.time_ms)}")
 
 
 @app.command("confirm", epilog=example("consilium visit confirm VISIT-K7QM-… --node demo/node-1"))
 @signed(by=at_home)
 async def confirm(session: Session, own: SlipArgument) -> Answer:
-    """Agree that the visit took place, as the clinician says: the fee is owed."""
+    """Confirm that the visit took place, so that its fee is due."""
     return await _said(
         session, own, "kept", client.confirm, "the visit took place, and its fee, if it has one, is owed"
     )
@@ -248,7 +256,7 @@ async def confirm(session: Session, own: SlipArgument) -> Answer:
 @app.command("object", epilog=example("consilium visit object VISIT-K7QM-… --node demo/node-1"))
 @signed(by=at_home)
 async def object_(session: Session, own: SlipArgument) -> Answer:
-    """Object that the visit did not take place, within a day: nothing is owed unless you agree after all."""
+    """Say, within a day, that the visit did not take place. You owe nothing unless you later confirm it."""
     return await _said(session, own, "disputed", client.object, "you objected: nothing is owed")
 
 
@@ -259,7 +267,7 @@ async def _said(
     say: Callable[[Session, Slip], Awaitable[Committed]],
     told: str,
 ) -> Answer:
-    """Say what brings a visit into that state. Who types it again, because no answer came, is told the same."""
+    """Submit the operation that moves a visit to `state`. A retry after success gives the same message."""
     value: dict[str, Any] = {"visit": own.visit.hex()}
     if (await client.show(session, own.visit)).visit.state == state:
         return Answer({**value, "is_again": True}, told)

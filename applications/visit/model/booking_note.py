@@ -1,8 +1,9 @@
-"""What a patient writes to the clinic when booking: who, why, and where to call. No node learns it.
+"""The booking note: a patient's name, reason and contact details, encrypted so that no node can read them.
 
-    letter = the slip's letter key, sealed to the clinic (80) || the text, sealed under that key (`sealing/texts.py`)
+    note = the token's note key, encrypted for the clinic (80 bytes) || the text, encrypted with that key
 
-The clinic opens it with its own key, and the patient with the slip. All letters have one of two lengths.
+The clinic decrypts it with its own key, and the patient with the booking token. Every note is padded to one of two
+lengths.
 """
 
 from __future__ import annotations
@@ -29,8 +30,11 @@ Line = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX)]
 
 
 class Letter(codec.Wire, frozen=True):
-    """`name` and `born` as on an identity card; `contact` is a phone number or address, for when the call fails.
-    `patient` is the account on this network, if there is one and the clinic is to write into its chart."""
+    """A patient's booking details. `name` and `born` are as on an identity document.
+
+    `contact` is a phone number or address in case the call fails. `patient` is their account on this network, if
+    they have one and want the clinic to write to its chart.
+    """
 
     name: Line
     born: Line = ""
@@ -40,10 +44,14 @@ class Letter(codec.Wire, frozen=True):
 
 
 def seal(letter: Letter, slip: Slip, clinic: bytes) -> bytes:
-    """Seal it for the slip and for the clinic's encryption key (X25519). The same letter is sealed to the same bytes:
-    where the line broke off behind the booking, it is left again. Raises Refused `visit.bad_letter`."""
-    if not codec.fits(codec.encode(letter), Letter):  # nobody could open it
-        raise BAD_LETTER(f"a reason has at most {REASON_CHARS_MAX} letters, all else {NAME_CHARS_MAX}")
+    """Encrypt a note for the booking token and the clinic's X25519 key. Raises `visit.bad_letter` if it is too long.
+
+    Encryption is deterministic, so the same bytes can be resent after an interrupted booking.
+    """
+    if not codec.fits(codec.encode(letter), Letter):  # it could not be decoded again
+        raise BAD_LETTER(
+            f"the reason can have at most {REASON_CHARS_MAX} characters, and other fields {NAME_CHARS_MAX}"
+        )
     nonce = _NONCE.digest(slip.secret, codec.encode(letter))[: boxes.CIPHER_NONCE_BYTES]
     try:
         sealed = texts.seal(slip.letter_key, letter, _TAG, _LENGTHS, nonce=nonce)
@@ -54,12 +62,12 @@ def seal(letter: Letter, slip: Slip, clinic: bytes) -> bytes:
 
 
 def open_as_patient(sealed: bytes, slip: Slip) -> Letter:
-    """What the patient wrote. Raises Refused `visit.bad_letter`."""
+    """Decrypt a booking note with the patient's token. Raises `visit.bad_letter` on failure."""
     return _opened(sealed, slip.letter_key)
 
 
 def open_as_clinic(sealed: bytes, clinic: boxes.BoxKey) -> Letter:
-    """The same for the clinic. Raises Refused `visit.bad_letter`."""
+    """Decrypt a booking note with the clinic's key. Raises `visit.bad_letter` on failure."""
     try:
         key = boxes.open_sealed(clinic, sealed[:_BOX_BYTES])
     except Refused as refusal:

@@ -1,7 +1,7 @@
-"""A slip: sixteen random bytes, from which everything follows that speaks for one visit, finds it and opens its letter.
+"""A booking token: 16 random bytes from which one visit's id, signing key and note key are derived.
 
-Whoever books makes it, on a device of their own. People keep it as a code of 28 letters (`formats/secret_codes.py`)
-behind the word VISIT, or as a link: who has it is the patient of this one visit, and of no other.
+The patient generates it on their own device and keeps it as a link, or as VISIT followed by a 28-character code
+(`formats/secret_codes.py`). Anyone who has it can act as the patient for this one visit.
 """
 
 from __future__ import annotations
@@ -23,27 +23,31 @@ _LETTER: Final = Tag("consilium/visit/letter-key/1")
 
 
 class Slip:
-    """See the module."""
+    """A booking token and the keys derived from it."""
 
     def __init__(self, secret: bytes) -> None:
-        """Raises ValueError unless the secret has 16 bytes."""
+        """Raises ValueError unless the secret is 16 bytes long."""
         if len(secret) != secret_codes.SECRET_BYTES:
-            raise ValueError(f"a slip's secret has {secret_codes.SECRET_BYTES} bytes, not {len(secret)}")
+            raise ValueError(
+                f"a booking token's secret has {secret_codes.SECRET_BYTES} bytes, not {len(secret)}"
+            )
         self.secret: Final = secret
         self.signing: Final = SigningKey(_SIGNING.digest(secret))
         self.visit: Final[bytes] = contract.visit_of(self.signing.public)
-        """The id of its visit (16 bytes)."""
+        """The 16-byte id of the token's visit."""
         self.letter_key: Final[bytes] = _LETTER.digest(secret)
-        """Under which the visit's letter is sealed (32 bytes)."""
+        """The 32-byte key that encrypts the booking note."""
 
     @property
     def code(self) -> str:
-        """As people read and type it."""
+        """The booking code in its printed form."""
         return f"{WORD}-{secret_codes.write(secret_codes.SLIP, self.secret)}"
 
     def link(self, page: str = "") -> str:
-        """For a QR code. `page` is the address of a portal; the code stands behind a `#`, which browsers keep to
-        themselves."""
+        """Return a link for a QR code.
+
+        With a portal's `page`, the code is in the fragment, which browsers do not send.
+        """
         return f"{page.rstrip('/')}/#/visit/{self.code}" if page else LINK + self.code
 
     def __eq__(self, other: object) -> bool:
@@ -57,10 +61,10 @@ class Slip:
 
 
 def new() -> Slip:
-    """One with which nobody has booked."""
+    """Generate a new, unused booking token."""
     return Slip(random(secret_codes.SECRET_BYTES))
 
 
 def read(text: str) -> Slip:
-    """The slip of a code that somebody typed, or of the link that a picture says. Raises Refused `visit.bad_code`."""
+    """Parse a typed booking code or QR code link. Raises `visit.bad_code` if it is invalid."""
     return Slip(secret_codes.read_slip(WORD, text, BAD_CODE))

@@ -1,7 +1,7 @@
-"""The desk: a key that speaks for a clinician in the hours of one offer, and for nothing else.
+"""The clinician's session key, which signs for them in the visits of one offer only.
 
-It follows from the clinician's own key and the offer: so nothing has to be kept, and the clinician's card, phone or
-wallet finds it again on any computer. The institution never has it, and cannot say in its place that somebody came.
+It is derived from the clinician's own key and the offer, so it need not be stored and can be recovered on any
+device. The institution never has it, and so cannot claim attendance on the clinician's behalf.
 """
 
 from __future__ import annotations
@@ -16,5 +16,5 @@ _SEED: Final = Tag("consilium/visit/desk-seed/1")
 
 
 def desk_of(practitioner: Wallet, chain_id: bytes, offer: bytes) -> SigningKey:
-    """The desk's key. Ed25519 signs the same bytes in the same way each time: the signature is the secret."""
+    """Derive the session key for an offer. Ed25519 signatures are deterministic, so a signature serves as the seed."""
     return SigningKey(_SEED.digest(practitioner.signing.sign(_ASKED.digest(chain_id, offer))))

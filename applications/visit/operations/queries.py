@@ -1,4 +1,4 @@
-"""What there is: free places at a clinic, a visit with what follows of it, and what a clinic has to settle."""
+"""Query a clinic's free slots and visits, and determine each visit's next step."""
 
 from __future__ import annotations
 
@@ -15,34 +15,34 @@ from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused, StateReader
 
 DAYS_MAX: Final = 60
-"""That are looked through at a time."""
+"""The maximum number of days in one query."""
 
 Follows = Literal["agree", "come", "free", "owed", "say", "settle", "wait"]
-"""What a visit waits for, and what follows of it:
+"""A visit's next step:
 
-    come     both sides join, from `opens_ms` on
-    say      the clinician says what became of it
-    wait     the patient can object, until a day is over
-    settle   the clinic makes the facts, and gets the fee
-    agree    nothing is owed, unless the patient agrees after all
-    owed     all is settled, and the fee was owed, if there was one
+    come     both sides join, from `opens_ms`
+    say      the clinician records the outcome
+    wait     the patient has a day to object
+    settle   the clinic creates the facts and collects the fee
+    agree    nothing is owed unless the patient confirms after all
+    owed     the visit is settled, and any fee was owed
     free     nothing is owed
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Hours:
-    """An offer of a clinic, and its id."""
+    """A clinic's offer with its id."""
 
     id: bytes
     offer: Offered
 
     def begins_ms(self, place: int) -> int:
-        """When a place begins."""
+        """Return the start time of a slot."""
         return self.offer.from_ms + place * self.offer.minutes * MINUTE_MS
 
     def free(self, time_ms: int) -> list[int]:
-        """The places that can still be booked at that block time."""
+        """Return the indexes of the slots that can still be booked at this block time."""
         if self.offer.withdrawn:
             return []
         taken = self.offer.places
@@ -51,7 +51,7 @@ class Hours:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A visit in state, its id, and the hours that it is part of; None where these are gone."""
+    """A visit with its id and its offer, which is None if the offer has been removed."""
 
     id: bytes
     visit: Visit
@@ -59,27 +59,27 @@ class Found:
 
     @property
     def fee(self) -> int:
-        """In minor units of the offer's currency; 0 where there is none."""
+        """The fee in minor units of the offer's currency, or 0."""
         return 0 if self.offer is None else self.offer.fee
 
     @property
     def notice_ms(self) -> int:
-        """Until when the patient can cancel without owing the fee."""
+        """The deadline for the patient to cancel without owing the fee."""
         return self.visit.from_ms - (self.offer.notice_ms if self.offer is not None and self.fee else 0)
 
     def is_late(self, time_ms: int) -> bool:
-        """Whether a patient who cancels at that block time owes the fee."""
+        """Return whether a patient who cancels at this block time owes the fee."""
         return (
             self.fee > 0 and self.visit.state == "booked" and self.notice_ms <= time_ms < self.visit.from_ms
         )
 
     def was_cancelled_late(self, time_ms: int) -> bool:
-        """Whether it is missed although no clinician can have waited for the patient by that block time."""
+        """Return whether the visit counts as missed because of a late cancellation, not because a clinician waited."""
         visit = self.visit
         return visit.state == "missed" and (visit.clinician_ms is None or time_ms < visit.from_ms)
 
     def follows(self, time_ms: int) -> Follows:
-        """What follows at that block time, by what both sides signed."""
+        """Return the visit's next step at this block time."""
         visit, is_late = self.visit, time_ms >= contract.pledged_until_ms(self.visit.until_ms)
         match visit.state:
             case "kept" | "missed":
@@ -98,7 +98,7 @@ class Found:
 
 
 async def hours(session: Session, clinic: bytes, from_ms: int, until_ms: int) -> list[Hours]:
-    """What a clinic offers that begins on these days (UTC), in the order of time."""
+    """Return a clinic's offers that begin on the UTC days of this period, in time order."""
     last = min(until_ms, from_ms + DAYS_MAX * DAY_MS)
     found: list[Hours] = []
     for day_ms in range(from_ms - from_ms % DAY_MS, last, DAY_MS):
@@ -110,12 +110,12 @@ async def hours(session: Session, clinic: bytes, from_ms: int, until_ms: int) ->
 
 
 async def show(session: Session, visit: bytes) -> Found:
-    """A visit by its id. Raises Refused `visit.unknown`."""
+    """Return a visit by its id. Raises `visit.unknown` if it does not exist."""
     return (await look(session, [visit]))[0]
 
 
 async def look(session: Session, visits: Sequence[bytes]) -> list[Found]:
-    """The same for several. Raises Refused `visit.unknown` where one is gone."""
+    """Return several visits by id. Raises `visit.unknown` if one does not exist."""
 
     def read(state: StateReader) -> list[Found] | bytes:
         found = list[Found]()
@@ -133,15 +133,17 @@ async def look(session: Session, visits: Sequence[bytes]) -> list[Found]:
 
 
 async def visits(session: Session, clinic: bytes, from_ms: int, until_ms: int) -> list[Found]:
-    """The visits at a clinic in the hours that begin on these days (UTC), in the order of time. Of those that were
-    cancelled, the last of each offer."""
+    """Return the visits of a clinic's offers that begin on the UTC days of this period, in time order.
+
+    Only the most recently cancelled visits of each offer are included.
+    """
     found = await hours(session, clinic, from_ms, until_ms)
     named = [one for each in found for one in (*each.offer.places, *each.offer.cancelled) if one is not None]
     return sorted(await look(session, named), key=lambda one: (one.visit.from_ms, one.visit.state, one.id))
 
 
 async def obstacle(state: CertifiedState, offer: Offered, region: str, time_ms: int) -> Refused | None:
-    """Why the clinician of these hours may not see a patient there at that block time; None where they may."""
+    """Return the error that stops an offer's clinician from seeing a patient in a region at `time_ms`, or None."""
     try:
         await state.judge(partial(contract.require_able, offer=offer, region=region, time_ms=time_ms))
     except Refused as refusal:
@@ -152,7 +154,7 @@ async def obstacle(state: CertifiedState, offer: Offered, region: str, time_ms: 
 
 
 async def obstacles(session: Session, found: Sequence[Found]) -> dict[bytes, Refused]:
-    """By their ids, visits at whose door somebody would be turned away: a licence or permit ended after the booking."""
+    """Return, by visit id, the errors of visits that cannot be joined because a licence or permit has ended."""
     state, time_ms, known = CertifiedState(session.rpc), await session.tip_ms(), dict[bytes, Refused]()
     for one in found:
         visit = one.visit
@@ -164,7 +166,7 @@ async def obstacles(session: Session, found: Sequence[Found]) -> dict[bytes, Ref
 
 
 async def form_of(session: Session, clinic: bytes) -> bytes:
-    """The document that patients of a clinic agree to now. Raises Refused `visit.form_out_of_date`."""
+    """Return the digest of a clinic's current consent form. Raises `visit.form_out_of_date` if it has none."""
     known = await session.state(contract.FORMS, clinic)
     if known is None:
         raise contract.FORM_OUT_OF_DATE("there is none")
@@ -172,7 +174,7 @@ async def form_of(session: Session, clinic: bytes) -> bytes:
 
 
 async def ended(session: Session, ids: Sequence[bytes]) -> list[bytes]:
-    """Those visits and offers that can be cleared."""
+    """Return the ids of those visits and offers that are old enough to be cleared."""
     time_ms = await session.tip_ms()
     over = []
     for one, visit, offer in zip(

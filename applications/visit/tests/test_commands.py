@@ -243,14 +243,14 @@ def test_who_types_it_again_is_told_the_same(command: str) -> None:
 def test_who_agrees_too_early_reads_why() -> None:
     refused = node(booked, joined).run(app, "confirm", SLIP.code, status=1)["error"]
     assert refused["code"] == "visit.closed"
-    assert "nobody has said yet" in refused["detail"]
+    assert "its outcome has not been recorded" in refused["detail"]
 
 
 def test_hours_that_are_over_are_not_offered() -> None:
     keep(wallet_of("dora"), "dora.wallet")
     offer = ("offer", "2023-11-14 9:00", "--practitioner", "dora.wallet")
     refused = node().run(app, *offer, status=2)["error"]
-    assert "is over: it is Tue 14 Nov 2023, 23:1" in refused["detail"]
+    assert "has passed: it is Tue 14 Nov 2023, 23:1" in refused["detail"]
 
 
 def test_the_wallet_of_another_clinician_is_named() -> None:
@@ -278,7 +278,7 @@ def test_a_visit_says_who_is_still_missing() -> None:
         said[name] = CliRunner().invoke(app, arguments, obj=node(booked, *acts).find).stdout
     assert "both sides join" in said["nobody"]
     assert "the patient joins too, before" in said["one"]
-    assert "the clinician says what became of it" in said["both"]
+    assert "the clinician records the outcome" in said["both"]
 
 
 def test_a_voucher_that_does_not_cover_the_fee_is_told_in_sums() -> None:
