@@ -215,7 +215,7 @@ async def test_a_bad_case_is_named_and_the_others_go_on(tmp_path: Path) -> None:
     for name, words in {
         "op": "step 1: unknown op 'burn': known are give_back, lend, lose",
         "file": "absent.json is missing",
-        "outside": "outside of the folder",
+        "outside": "outside the folder",
         "verdict": "'yes'",
         "time": "'yesterday' is no time",
         "broken": "broken.json: no JSON",
