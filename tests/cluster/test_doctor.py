@@ -42,9 +42,9 @@ def test_who_is_missed_is_named_and_comes_back_as_typed(
         status, said = run("node", "status", node)
         first = said.splitlines()[0]
         assert status == 1
-        assert ", 2 of 4 connected, waits for " in first
+        assert ", 2 of 4 connected, waiting for " in first
         assert {"north", "south"} <= {*first.replace(":", "").split()}
-        assert first.endswith(": 2 of 4 answer, 3 are needed")
+        assert first.endswith(": 2 of 4 validators reachable, 3 are needed")
 
         status, said = run("doctor", node, "--json")
         found: list[dict[str, Any]] = json.loads(said)["findings"]

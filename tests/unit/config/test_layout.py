@@ -57,7 +57,7 @@ def test_the_line_that_starts_a_node_can_be_typed(node: Path) -> None:
 
 def test_a_node_that_still_starts_is_not_to_be_started(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consilium.config.addresses.node_processes", lambda: iter([(812, node)]))
-    with pytest.raises(Refused, match=r"the node starts \(process 812\)"):
+    with pytest.raises(Refused, match=r"the node is starting \(process 812\)"):
         target(str(node))
 
 

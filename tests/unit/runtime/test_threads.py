@@ -107,7 +107,7 @@ async def test_whoever_waits_for_what_does_not_answer_is_told_in_time() -> None:
     disk = threads.Bulkhead("disk", "rpc.timeout", timeout_s=0.05, waiting_max=1)
     with pytest.raises(Refused, match="has not answered"):
         await disk.run(go_on.wait, TIMEOUT_S)
-    with pytest.raises(Refused, match="wait for the disk already"):
+    with pytest.raises(Refused, match="are already waiting for the disk"):
         await disk.run(lambda: None)
     go_on.set()
     async with asyncio.timeout(TIMEOUT_S):

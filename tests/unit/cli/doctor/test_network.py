@@ -126,7 +126,7 @@ def test_a_node_with_another_program(two: Two) -> None:
     with two.answers(about=older):
         (finding,) = two.sick.findings()
     assert finding.code == "peer.other_program"
-    assert "node-1 has shared 1, here " in finding.detail
+    assert "node-1 has shared 1, this node has " in finding.detail
 
 
 def test_a_clock_that_is_wrong(two: Two) -> None:

@@ -79,7 +79,7 @@ def log_of(canary: str) -> list[str]:
         {"event": "p2p.dial_failed", "peer_name": canary, "error": f"Cannot connect to {canary}:443"},
         {"event": "node.started", "height": 38, "detail": {"who": [canary], canary: canary}},
     ]
-    plain = [f"05:52:14  {canary} is away: timeout ({canary})", canary, trace]
+    plain = [f"05:52:14  {canary} is unreachable: timeout ({canary})", canary, trace]
     return [
         *(json.dumps({**at, **one}, ensure_ascii=number % 2 == 0) for number, one in enumerate(members)),
         *plain,
@@ -115,7 +115,7 @@ def test_a_log_still_says_what_happened_and_where(node: Path) -> None:
         "Refused: store.full: …",
     ]
     assert log[5]["height"] == 38
-    assert {"at": "05:52:14", "said": "… is away: … (…)"} in log
+    assert {"at": "05:52:14", "said": "… is unreachable: … (…)"} in log
 
 
 @pytest.mark.parametrize(
@@ -151,8 +151,8 @@ def test_an_id_has_one_mark_in_the_whole_bundle() -> None:
     first, second = harmless.text(PATIENT), harmless.text(RECORD)
     assert first != second
     assert harmless.value("patient", PATIENT) == first
-    assert harmless.text("waits for north: 2 of 4 answer, 3 are needed").startswith(
-        "waits for node 2: 2 of 4"
+    assert harmless.text("waiting for north: 2 of 4 validators reachable, 3 are needed").startswith(
+        "waiting for node 2: 2 of 4"
     )
 
 

@@ -305,7 +305,7 @@ async def test_health_says_why_not(four: ChainHarness) -> None:
     healthy, reason = service.healthy()
     assert not healthy
     absent = [f"node {key.hex()[:12]}…" for key in node.executor.context.validators.keys if key in peers]
-    assert reason == f"waits for {absent[1]} and {absent[2]}: 2 of 4 answer, 3 are needed"
+    assert reason == f"waiting for {absent[1]} and {absent[2]}: 2 of 4 validators reachable, 3 are needed"
     node.outlet.peers = peers
     commit(node)
     node.clock.wall_ms = node.executor.store.tip.time_ms + STALE_TIP_MS
