@@ -131,7 +131,7 @@ def unpacked(said: bytes) -> str:
     try:
         raw = inflate.decompress(said, TEXT_BYTES_MAX + 1)
         if len(raw) > TEXT_BYTES_MAX:
-            raise Refused("rooms.too_long", f"more than {TEXT_BYTES_MAX} bytes")
+            raise Refused("rooms.too_long", f"the message has more than {TEXT_BYTES_MAX} bytes")
         return raw.decode()
     except (zlib.error, UnicodeDecodeError) as error:
         raise Refused(

@@ -103,7 +103,9 @@ def plan(chain_id: bytes, members: Sequence[bytes], threshold: int, previous: Ta
     """Create a key generation plan. Raises Refused `patients.bad_plan` for an invalid member list or threshold."""
     listed = tuple(sorted(members))
     if len(frozenset(listed)) != len(listed) or not 1 <= threshold <= len(listed) <= CUSTODIANS_MAX:
-        raise Refused("patients.bad_plan", f"{threshold} of {len(listed)} institutions")
+        raise Refused(
+            "patients.bad_plan", f"cannot share a key as {threshold} of these {len(listed)} institutions"
+        )
     return Plan(chain_id, listed, threshold, previous)
 
 
@@ -157,7 +159,9 @@ def combine(deals: Sequence[Deal], speaks_for: Callable[[bytes, bytes], bool]) -
         _check(deal, speaks_for)
     needed = len(chosen.members) if chosen.previous is None else chosen.previous.threshold
     if len(deals) < needed:
-        raise Refused("patients.too_few_deals", f"{len(deals)} of {needed}")
+        raise Refused(
+            "patients.too_few_deals", f"{len(deals)} of the {needed} required key contributions were given"
+        )
     weights = _weights(deals)
     commitments = tuple(
         _sum(

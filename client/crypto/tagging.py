@@ -69,7 +69,9 @@ def finish(asked: Blinded, key: TagKey, parts: Iterable[Partial], use: str) -> b
     """
     powers = {part.index: part.point for part in parts}
     if len(powers) < key.threshold:
-        raise Refused("patients.too_few_parts", f"{len(powers)} of {key.threshold}")
+        raise Refused(
+            "patients.too_few_parts", f"{len(powers)} of the {key.threshold} required institutions responded"
+        )
     some = {index: powers[index] for index in sorted(powers)[: key.threshold]}
     unblinded = group.multiply(group.invert(asked.factor), sharing.combine(some))
     return _TAG.digest(codec.encode((key.chain_id, key.point, use, asked.number, unblinded)))

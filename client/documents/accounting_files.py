@@ -34,12 +34,12 @@ def compare_csv(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) -> 
             "accounting.broken", "the file does not have the columns of an accounting of disclosures"
         )
     if len(wanted) != len(found) or any(len(row) != len(given) for row in found):
-        raise Refused("accounting.broken", f"{len(found) - 1} rows, not {len(wanted) - 1}")
+        raise Refused("accounting.broken", f"the file has {len(found) - 1} rows, not {len(wanted) - 1}")
     for column in (one for one in head if one in given):
         here, there = head.index(column), given.index(column)
         for number, (row, other) in enumerate(zip(wanted, found, strict=True)):
             if row[here] != other[there] and (column in NAMING or unread.isdisjoint(row)):
-                raise Refused("accounting.broken", f"row {number}: {column}")
+                raise Refused("accounting.broken", f"row {number}: {column} differs from the proof")
     return sorted({*head} ^ {*given})
 
 
@@ -54,7 +54,7 @@ def compare_json(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) ->
     if unread and isinstance(found, dict) and isinstance(found.get("entry"), list):
         found["entry"] = [one for one in found["entry"] if _id_of(one) not in unread]
     if not isinstance(found, dict) or _count(found) != _count(wanted):
-        raise Refused("accounting.broken", f"{_count(found)} events, not {_count(wanted)}")
+        raise Refused("accounting.broken", f"the file has {_count(found)} events, not {_count(wanted)}")
     told: Counter[tuple[str, str]] = Counter(_compared(wanted, found, ""))
     for (place, standing), _ in told.items():
         if standing == "missing" and (place, "both") in told:

@@ -142,7 +142,9 @@ def seal(own: Own, shared: Shared, patient: bytes) -> bytes:
     `patient` is the patient's X25519 key. Raises Refused `guest.bad_text`.
     """
     if max(map(len, (own.passcode, own.label, shared.label, shared.name))) > TEXT_CHARS_MAX:
-        raise Refused("guest.bad_text", f"the limit is {TEXT_CHARS_MAX} characters")
+        raise Refused(
+            "guest.bad_text", f"a passcode, label or name can have at most {TEXT_CHARS_MAX} characters"
+        )
     answer = answer_of(own.secret, own.passcode)
     key = _KEY.digest(own.secret, answer)
     guest = boxes.encrypt(key, boxes.SINGLE_USE, codec.encode(shared), b"")

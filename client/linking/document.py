@@ -137,11 +137,11 @@ def read_link(raw: bytes) -> Link:
     """
     try:
         if len(raw) > DOCUMENT_BYTES_MAX:
-            raise ValueError(f"more than {DOCUMENT_BYTES_MAX} bytes")
+            raise ValueError(f"the link document has more than {DOCUMENT_BYTES_MAX} bytes")
         refuse_newer(raw, "the link", FORMAT, VERSION)
         link = decode_json(raw, Link)
         if (link.format, link.version) != (FORMAT, VERSION):
-            raise ValueError(f"{link.format[:40]!r} version {link.version}")
+            raise ValueError(f"unsupported format {link.format[:40]!r} version {link.version}")
         named = [one.account for one in link.halves]
         if link.accounts[0] >= link.accounts[1] or len({*named}) != len(named):
             raise ValueError("an account is named twice")

@@ -530,7 +530,7 @@ class RpcClient:
             if lagging:
                 raise lagging[-1] from None
             at = ", ".join(dict.fromkeys(asked))
-            raise Refused("rpc.timeout", f"{method} at {at} within {limit_s:g} s") from None
+            raise Refused("rpc.timeout", f"no response to {method} at {at} within {limit_s:g} s") from None
         if not privileged:
             self._current = place
         return answer

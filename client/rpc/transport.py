@@ -332,7 +332,9 @@ class RpcSocket:
                     await self._socket.send_frame(body, aiohttp.WSMsgType.TEXT)
                     return await answers
             except TimeoutError:
-                raise Refused("rpc.timeout", f"{method} at {self._url} within {timeout_s:g} s") from None
+                raise Refused(
+                    "rpc.timeout", f"no response to {method} at {self._url} within {timeout_s:g} s"
+                ) from None
             except ConnectionError as error:
                 raise ConnectionLost(self._url, printable(str(error)), sent=True) from None
             finally:

@@ -85,9 +85,9 @@ def read_card(text: str) -> Card:
     try:
         raw = base64.b32decode(bare)
     except (binascii.Error, ValueError):
-        raise Refused("patients.bad_card", f"it has {len(bare)} characters") from None
+        raise Refused("patients.bad_card", f"the card is not valid; it has {len(bare)} characters") from None
     if len(bare) != CARD_CHARS or raw[0] != _VERSION or _CHECK.digest(raw[:-5])[:5] != raw[-5:]:
-        raise Refused("patients.bad_card", f"it has {len(bare)} characters")
+        raise Refused("patients.bad_card", f"the card is not valid; it has {len(bare)} characters")
     return Card(raw[1:5], raw[5:21], int.from_bytes(raw[21:26], "big") * 1000, raw[26:90])
 
 

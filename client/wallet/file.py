@@ -302,7 +302,10 @@ class Wallet:
             elif stands == was:
                 secrets[place] = becomes
             else:
-                raise Refused("wallet.changed", f"epoch {place[1]} of compartment {place[0].hex()}")
+                raise Refused(
+                    "wallet.changed",
+                    f"conflicting secrets for epoch {place[1]} of compartment {place[0].hex()}",
+                )
         blindings = {one.compartment: one for one in (*mine.blindings, *new.blindings)}
         changed = msgspec.structs.replace(
             mine,
@@ -485,7 +488,7 @@ def _write(path: Path, raw: bytes, replace: bool) -> None:
 
 def _parse(raw: bytes) -> tuple[bytes, _File]:
     if len(raw) > WALLET_BYTES_MAX:
-        raise Refused("wallet.too_large", f"more than {WALLET_BYTES_MAX} bytes")
+        raise Refused("wallet.too_large", f"the wallet file has more than {WALLET_BYTES_MAX} bytes")
     magic = raw[: len(MAGIC)]
     if magic not in (MAGIC_4, MAGIC, MAGIC_2, MAGIC_1):
         version, newline, _ = raw[len(MAGIC_WORD) : len(MAGIC_WORD) + 4].partition(b"\n")
@@ -508,7 +511,10 @@ def _parse(raw: bytes) -> tuple[bytes, _File]:
 
 def _check_cost(cost: Cost) -> None:
     if not (1 <= cost.passes <= PASSES_MAX and MEMORY_BYTES_MIN <= cost.memory_bytes <= MEMORY_BYTES_MAX):
-        raise Refused("wallet.too_costly", f"{cost.passes} passes over {cost.memory_bytes} bytes")
+        raise Refused(
+            "wallet.too_costly",
+            f"unsupported Argon2id cost of {cost.passes} passes over {cost.memory_bytes} bytes",
+        )
 
 
 def _passphrase(text: str) -> bytes:

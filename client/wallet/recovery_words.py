@@ -62,7 +62,7 @@ def wallet_of(words: str, label: str = "", role: str = "") -> Wallet:
     Raises Refused `wallet.bad_words`, whose message never includes a word.
     """
     if len(words) > WORDS_CHARS_MAX:
-        raise Refused("wallet.bad_words", f"more than {WORDS_CHARS_MAX} characters")
+        raise Refused("wallet.bad_words", f"the recovery phrase has more than {WORDS_CHARS_MAX} characters")
     given = unicodedata.normalize("NFKD", words).lower().split()
     if len(given) not in (WORDS, 2 * WORDS):
         raise Refused(

@@ -321,7 +321,7 @@ def check_provisions(provisions: list[Provision], patient: bytes, context: Opera
     if depths[0] != 0 or depths.count(0) != 1 or sorted(depths) != depths:
         raise Refused("consent.bad_depths", str(depths))
     if len(actors_of(provisions)) > ACTORS_PER_CONSENT_MAX:
-        raise Refused("consent.too_many_actors", f"the limit is {ACTORS_PER_CONSENT_MAX}")
+        raise Refused("consent.too_many_actors", f"the limit is {ACTORS_PER_CONSENT_MAX} actors per consent")
     for provision in provisions:
         for actor in provision.actors or []:
             if not _is_actor(state, actor, patient):
@@ -335,7 +335,10 @@ def check_provisions(provisions: list[Provision], patient: bytes, context: Opera
             if known is None or known.patient != patient:
                 raise Refused("consent.foreign_compartment", compartment.hex())
         if not provision.not_before < provision.not_after or provision.not_after <= context.time_ms:
-            raise Refused("consent.bad_period", f"from {provision.not_before} to {provision.not_after} ms")
+            raise Refused(
+                "consent.bad_period",
+                f"the period from {provision.not_before} to {provision.not_after} ms is empty or past",
+            )
 
 
 def _is_actor(state: StateReader, actor: bytes, patient: bytes) -> bool:

@@ -370,7 +370,10 @@ class Weighing:
         """
         ruling = _together([self._decide(question) for question in questions])
         if len(ruling.obligations) > OBLIGATIONS_MAX:
-            raise Refused("access.too_many_conditions", f"the limit is {OBLIGATIONS_MAX}")
+            raise Refused(
+                "access.too_many_conditions",
+                f"the limit is {OBLIGATIONS_MAX} conditional consents per verdict",
+            )
         return ruling
 
     def _decide(self, question: Question) -> Ruling:
@@ -379,7 +382,10 @@ class Weighing:
             self._context.charge(weights.CONSENT * len(question.facts.consents))
             self._context.weighed += len(question.facts.consents)
             if self._context.weighed > CONSENTS_WEIGHED_MAX:
-                raise Refused("access.too_many_consents", f"the limit is {CONSENTS_WEIGHED_MAX}")
+                raise Refused(
+                    "access.too_many_consents",
+                    f"the limit is {CONSENTS_WEIGHED_MAX} consent evaluations per transaction",
+                )
             known = self._rulings[question.compartment] = decide(question)
         return known
 

@@ -170,7 +170,10 @@ def _attest_one(one: AttestedRelease, context: OperationContext) -> None:
     if not decision.time_ms <= one.released_ms < verdict.valid_until:
         raise Refused("disclosure.outside_window", str(one.released_ms))
     if verdict.records is not None and one.records > len(verdict.records):
-        raise Refused("disclosure.too_many", f"{one.records} of {len(verdict.records)} records")
+        raise Refused(
+            "disclosure.too_many",
+            f"{one.records} records are attested, but {len(verdict.records)} were allowed",
+        )
     place = release_place(one.transaction, one.operation, one.verdict, context.sender)
     known = RELEASES.get(state, *place)
     if known is not None and known.records >= one.records:

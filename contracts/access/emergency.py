@@ -236,6 +236,7 @@ def overdue_reviews(owed: Reviews, time_ms: int) -> tuple[OpenReview, ...]:
 
 
 def declare(body: Declare, context: OperationContext) -> None:
+    """Execute `emergency.declare`: check both signers, store the emergency and queue its review."""
     state = context.state
     clinician = identity.require(state, context.sender)
     if clinician.kind != identity.PRACTITIONER or clinician.sponsor is None:
@@ -308,7 +309,10 @@ def _let_be_found(identifier: bytes, glass: Glass, context: OperationContext) ->
         if context.time_ms < value.not_after
     ]
     if len(current) >= GLASSES_PER_PAIR_MAX:
-        raise Refused("emergency.too_many", f"the limit is {GLASSES_PER_PAIR_MAX}")
+        raise Refused(
+            "emergency.too_many",
+            f"the limit is {GLASSES_PER_PAIR_MAX} active emergencies per clinician and patient",
+        )
     OPENED.put(context.state, Opened([*current, identifier]), glass.patient, glass.clinician)
 
 

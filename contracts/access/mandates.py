@@ -139,7 +139,9 @@ def _issue(body: IssueMandate, context: OperationContext) -> None:
         if known is None or known.patient != body.patient:
             raise Refused("consent.foreign_compartment", compartment.hex())
     if not body.not_before < body.not_after or body.not_after <= context.time_ms:
-        raise Refused("consent.bad_period", f"from {body.not_before} to {body.not_after} ms")
+        raise Refused(
+            "consent.bad_period", f"the period from {body.not_before} to {body.not_after} ms is empty or past"
+        )
     bare = msgspec.structs.replace(body, countersignature=None)
     involved = (issuer, body.reader, reader)
     signer = require_other_institution(body.countersignature, "mandate.issue", bare, involved, context)
@@ -149,7 +151,9 @@ def _issue(body: IssueMandate, context: OperationContext) -> None:
         if context.time_ms < value.not_after
     ]
     if len(current) >= MANDATES_PER_PAIR_MAX:
-        raise Refused("mandate.too_many", f"the limit is {MANDATES_PER_PAIR_MAX}")
+        raise Refused(
+            "mandate.too_many", f"the limit is {MANDATES_PER_PAIR_MAX} active mandates per patient and reader"
+        )
     issued = Mandate(
         patient=body.patient,
         reader=body.reader,

@@ -372,7 +372,11 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
     if entry.sequence != reported.count + 1 or entry.previous != reported.last:
         raise Refused("summary.out_of_order", f"the next entry is number {reported.count + 1}")
     if not entry.opened_ms <= body.returned_ms <= context.time_ms:
-        raise Refused("summary.bad_times", f"{entry.opened_ms}, {body.returned_ms}, {context.time_ms}")
+        raise Refused(
+            "summary.bad_times",
+            f"access ({entry.opened_ms}), quorum return ({body.returned_ms}) and "
+            f"report ({context.time_ms}) are not in chronological order",
+        )
     settled = settings.current(state)
     late = context.time_ms >= body.returned_ms + settled.summary_report_ms
     kept = Openings(entry.sequence, entry.hash, reported.late + late)

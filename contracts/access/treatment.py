@@ -132,7 +132,10 @@ def _attest(body: AttestTreatment, context: OperationContext) -> None:
         if context.time_ms < value.not_after
     ]
     if len(current) >= RELATIONSHIPS_PER_PAIR_MAX:
-        raise Refused("treatment.too_many", f"the limit is {RELATIONSHIPS_PER_PAIR_MAX}")
+        raise Refused(
+            "treatment.too_many",
+            f"the limit is {RELATIONSHIPS_PER_PAIR_MAX} active relationships per patient and institution",
+        )
     relationship = Relationship(
         patient=body.patient,
         institution=institution,
@@ -163,6 +166,7 @@ def _require_witness(body: AttestTreatment, context: OperationContext) -> None:
 
 
 def end_treatment(body: EndTreatment, context: OperationContext) -> None:
+    """Execute `treatment.end`: mark the relationship as ended and remove it from the active index."""
     state = context.state
     known = RELATIONSHIPS.get(state, body.relationship)
     if known is None:

@@ -316,7 +316,10 @@ def _places(asked: Erasure, state: StateReader) -> list[tuple[bytes, int, int]]:
         ends = [(one, known.epoch) for one, known in found if known is not None]
     places = [(one, min(tombstones.first_unerased(state, one), last + 1), last) for one, last in ends]
     if sum(last + 1 - first for _, first, last in places) > EPOCHS_PER_ERASURE_MAX:
-        raise Refused("erasure.too_large", f"more than {EPOCHS_PER_ERASURE_MAX} epochs")
+        raise Refused(
+            "erasure.too_large",
+            f"the erasure covers more than {EPOCHS_PER_ERASURE_MAX} epochs; erase in steps",
+        )
     return places
 
 

@@ -126,7 +126,10 @@ def _hold(body: PlaceHold, context: OperationContext) -> None:
         if known is None or known.patient != body.patient:
             raise Refused("records.unknown_compartment", body.compartment.hex())
     if not context.time_ms < body.not_after <= context.time_ms + HOLD_MS_MAX:
-        raise Refused("retention.bad_period", f"until {body.not_after} ms")
+        raise Refused(
+            "retention.bad_period",
+            f"the hold's end at {body.not_after} ms is past or more than 30 years ahead",
+        )
     standing = holds_on(state, body.patient, context.time_ms)
     own = [one for one, hold in standing if hold.holder == holder]
     if len(standing) >= HOLDS_PER_PATIENT_MAX or len(own) >= HOLDS_PER_HOLDER_MAX:

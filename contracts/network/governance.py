@@ -321,7 +321,9 @@ def _ready(body: Ready, context: OperationContext) -> ValidatorChanged:
             f"the signed block has height {body.height}; the current height is {context.height}",
         )
     if context.ancestor(body.height) != body.block_hash:
-        raise Refused("governance.other_block", f"height {body.height}")
+        raise Refused(
+            "governance.other_block", f"the signed block is not this chain's block at height {body.height}"
+        )
     digest = ready_digest(
         chain_id=context.chain_id,
         key=body.key,
@@ -380,7 +382,9 @@ def _returned(body: Returned, context: OperationContext) -> None:
         raise Refused("governance.not_validator", body.key.hex())
     last = RETURNS.get(context.state, body.key)
     if last is not None and context.height <= last.height + RETURN_HEIGHTS:
-        raise Refused("governance.returned_already", f"at height {last.height}")
+        raise Refused(
+            "governance.returned_already", f"the lost vote log was already reported at height {last.height}"
+        )
     RETURNS.put(context.state, LastReturn(context.height), body.key)
     RETURNED.emit(context, [context.sender], ValidatorReturned(body.key))
 
@@ -428,7 +432,9 @@ def _require_operable(validators: ValidatorSet, state: StateReader, without: byt
 def _require_room(current: ValidatorSet, context: OperationContext) -> None:
     waiting = len(_open_candidates(context))
     if waiting >= CANDIDATES_MAX or current.n + waiting >= VALIDATORS_MAX:
-        raise Refused("governance.full", f"{current.n} validators and {waiting} candidates")
+        raise Refused(
+            "governance.full", f"the network already has {current.n} validators and {waiting} candidates"
+        )
 
 
 def _open_candidates(context: OperationContext) -> list[Candidate]:

@@ -230,7 +230,7 @@ def _switch(body: SwitchRules, context: OperationContext) -> SwitchChanged:
         found = _proposed(body, context)
     elif found.from_ms != body.from_ms:
         if found.approvals != [context.sender]:
-            raise Refused("rules.other_time", f"{found.from_ms} ms")
+            raise Refused("rules.other_time", f"the pending proposal activates at {found.from_ms} ms")
         found = _proposed(body, context)
     elif context.sender in found.approvals:
         raise Refused("rules.approved_already", body.name)
@@ -286,7 +286,9 @@ def _named(name: str, version: int, context: OperationContext) -> Switch | None:
 
 def _proposed(body: SwitchRules, context: OperationContext) -> Switch:
     if not context.time_ms < body.from_ms <= context.time_ms + AHEAD_MS_MAX:
-        raise Refused("rules.bad_time", f"{body.from_ms} ms")
+        raise Refused(
+            "rules.bad_time", f"the activation time {body.from_ms} ms is past or more than a year ahead"
+        )
     if body.name == SHARED and body.version < 2:
         raise Refused("rules.no_way_back", f"{SHARED}, version {body.version}")
     wanted = Rules(body.name, body.version)

@@ -382,7 +382,7 @@ def end_keys(identity: bytes, context: OperationContext) -> None:
 def _add_key(body: AddKey, context: OperationContext) -> None:
     sender = require_lasting_key(context)
     if len(sender.keys) >= KEYS_PER_IDENTITY_MAX:
-        raise Refused("identity.too_many_keys", f"the limit is {KEYS_PER_IDENTITY_MAX}")
+        raise Refused("identity.too_many_keys", f"the limit is {KEYS_PER_IDENTITY_MAX} keys per identity")
     digest = addition_digest(chain_id=context.chain_id, identity=context.sender, key=body.key)
     if not verify(body.key, digest, body.proof):
         raise Refused("identity.bad_proof")

@@ -211,7 +211,9 @@ def _appoint_unless(body: Appoint, context: OperationContext, barred: bytes | No
         if one.identity != body.representative and context.time_ms < one.not_after
     ]
     if len(others) >= REPRESENTATIVES_MAX:
-        raise Refused("representation.too_many", f"the limit is {REPRESENTATIVES_MAX}")
+        raise Refused(
+            "representation.too_many", f"the limit is {REPRESENTATIVES_MAX} representatives per patient"
+        )
     appointed = Representative(body.representative, body.capacity, body.not_after)
     changed = msgspec.structs.replace(
         account, representatives=[*others, appointed], changes=account.changes + 1

@@ -98,7 +98,9 @@ def _begin(body: BeginSession, context: OperationContext) -> None:
         raise Refused("identity.key_taken", body.key.hex())
     current = _current(body.practitioner, context)
     if len(current) >= SESSIONS_PER_PRACTITIONER_MAX:
-        raise Refused("session.too_many", f"the limit is {SESSIONS_PER_PRACTITIONER_MAX}")
+        raise Refused(
+            "session.too_many", f"the limit is {SESSIONS_PER_PRACTITIONER_MAX} session keys per practitioner"
+        )
     entry = identity.KeyEntry(body.practitioner, context.time_ms, None, body.not_after)
     identity.KEYS.put(state, entry, body.key)
     SESSIONS.put(state, Sessions([*current, body.key]), body.practitioner)

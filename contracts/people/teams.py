@@ -142,7 +142,7 @@ def _join(body: JoinTeam, context: OperationContext) -> None:
 def _enter(team: bytes, member: bytes, context: OperationContext) -> None:
     joined = teams_of(context.state, member)
     if len(joined) >= TEAMS_PER_MEMBER_MAX:
-        raise Refused("teams.too_many", f"the limit is {TEAMS_PER_MEMBER_MAX}")
+        raise Refused("teams.too_many", f"the limit is {TEAMS_PER_MEMBER_MAX} teams per practitioner")
     MEMBERSHIPS.put(context.state, Memberships([*joined, team]), member)
     JOINED.emit(context, [member, context.sender], MemberChanged(team, member))
 

@@ -59,7 +59,7 @@ def note_keepers(state: Overlay, keeping: Sequence[bytes], compartment: bytes, e
         return  # the common case
     new = [one for one in dict.fromkeys(keeping) if one not in listed]
     if len(listed) + len(new) > KEEPERS_MAX:
-        raise Refused("records.too_many_keepers", f"the limit is {KEEPERS_MAX}")
+        raise Refused("records.too_many_keepers", f"the limit is {KEEPERS_MAX} replica holders per epoch")
     if new:
         KEEPERS.put(state, Keepers([*listed, *new]), compartment, epoch)
 

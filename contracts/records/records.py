@@ -479,7 +479,10 @@ def _with_position(body: AnchorRecord, patient: bytes, author: bytes, context: O
     bit = 1 << body.position
     taken = int.from_bytes(bundle.positions, "little")
     if body.position >= body.count or bundle.complete or taken & bit:
-        raise Refused("records.position_taken", f"position {body.position} of {body.count}")
+        raise Refused(
+            "records.position_taken",
+            f"position {body.position} of {body.count} in the bundle is taken or out of range",
+        )
     anchored = bundle.anchored + 1
     taken |= bit
     positions = b"" if anchored == body.count else taken.to_bytes((taken.bit_length() + 7) // 8, "little")

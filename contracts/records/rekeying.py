@@ -73,7 +73,10 @@ def require_sharing(
     For a sensitive category, k must reach the network's minimum. Raises Refused `records.*` or `identity.*`.
     """
     if len(commitments) > len(custodians) or len({*custodians}) != len(custodians):
-        raise Refused("records.bad_sharing", f"{len(commitments)} of {len(custodians)}")
+        raise Refused(
+            "records.bad_sharing",
+            f"a threshold of {len(commitments)} of {len(custodians)} needs that many distinct custodians",
+        )
     if not all(is_group_point(commitment) for commitment in commitments):
         raise Refused("records.bad_sharing", "a commitment is not a valid group point")
     least = 1 if general else settings.current(context.state).sensitive_threshold_min

@@ -205,7 +205,9 @@ def record_reason(bundle: bytes, patient: bytes, author: bytes, context: Operati
 def _count_unfounded(author: bytes, context: OperationContext) -> None:
     known = unfounded_of(context.state, author, context.time_ms)
     if context.time_ms < known.stopped_until_ms:
-        raise Refused("writing.stopped", f"until {known.stopped_until_ms} ms")
+        raise Refused(
+            "writing.stopped", f"writing without a basis is banned until {known.stopped_until_ms} ms"
+        )
     UNFOUNDED.put(context.state, msgspec.structs.replace(known, written=known.written + 1), author)
 
 

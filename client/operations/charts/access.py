@@ -538,7 +538,10 @@ def _left_out(asked: Asked, heard: Sequence[Answer], refusals: Sequence[Refused]
             else:
                 missing.append(record)
     if missing:
-        raise Refused("custodian.incomplete", f"{len(missing)} records, {missing[0].hex()} first")
+        raise Refused(
+            "custodian.incomplete",
+            f"custodians omitted {len(missing)} records, starting with {missing[0].hex()}",
+        )
     return withheld
 
 

@@ -167,7 +167,9 @@ async def consult(
     committed = await session.submit([operation("disclosure.consult", body)], certified=True)
     decided = codec.decode(committed.leaf.results[0], Consultation, RESULT_BYTES_MAX)
     if not decided.allow:
-        raise Refused("accounting.denied", f"transaction {committed.id.hex()}")
+        raise Refused(
+            "accounting.denied", f"the ledger denied the request in transaction {committed.id.hex()}"
+        )
     signature = session.wallet.signing.sign(accounting_digest(session.chain_id, committed.id, 0))
     # Fetch the head before the entries, so that entries added meanwhile lie beyond it.
     receipt = await session.rpc.state_receipt(accounting.HEADS.key(patient))
@@ -201,7 +203,7 @@ def check_chain(entries: Sequence[Entry], head: AccountingHead, patient: bytes) 
             raise Refused("accounting.broken", f"line {number} is missing")
         running = accounting.link(running, entry.digest)
     if len(entries) != head.lines:
-        raise Refused("accounting.broken", f"{len(entries)} of {head.lines} lines")
+        raise Refused("accounting.broken", f"the accounting has {len(entries)} of {head.lines} lines")
     if running != head.head:
         raise Refused(
             "accounting.broken", "the access log entries do not hash to the head proved by the receipt"

@@ -256,7 +256,9 @@ async def _require_unheld(session: Session, old: _Old) -> None:
     )
     for identifier, hold in holds:
         if retention.covers(hold, old.record):
-            raise Refused("records.held", f"by hold {identifier.hex()} of {hold.holder.hex()}")
+            raise Refused(
+                "records.held", f"the record is retained by hold {identifier.hex()} of {hold.holder.hex()}"
+            )
 
 
 async def _open(

@@ -192,4 +192,7 @@ async def _meanwhile(session: Session, held: Sequence[Wallet], halves: Sequence[
 def _require_answers(happened: Sequence[Meanwhile], answers: Collection[bytes]) -> None:
     missing = [line.record for one in happened for line in one.written if line.record not in answers]
     if missing:
-        raise Refused("links.unanswered", f"{len(missing)} records, {missing[0].hex()} first")
+        raise Refused(
+            "links.unanswered",
+            f"{len(missing)} records are not assigned to an account, starting with {missing[0].hex()}",
+        )

@@ -77,7 +77,7 @@ async def keep_up(
     found = [linked] if linked is not None else await links_of(session, session.wallet)
     linked = next((one for one in found if one.account == other), None)
     if linked is None:
-        raise Refused("links.unknown", f"{account.hex()} and {other.hex()}")
+        raise Refused("links.unknown", f"accounts {account.hex()} and {other.hex()} are not linked")
     mine, theirs = await _copies(session, other, account), await _copies(session, other, other)
     here = await _consents(session, account)
     there = {one: value for one, value in (await _consents(session, other)).items() if one not in {*theirs}}

@@ -56,7 +56,9 @@ async def publish(
         Refused: `documents.*`, or `codec.*` for an invalid name, version or type.
     """
     if not 0 < len(content) <= DOCUMENT_BYTES_MAX:
-        raise Refused("documents.bad_size", f"{len(content)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
+        raise Refused(
+            "documents.bad_size", f"the document has {len(content)} bytes; the limit is {DOCUMENT_BYTES_MAX}"
+        )
     digest = documents.document_digest(session.identity, name, version, media_type, content)
     # Reject a bad name or an old version before uploading anything.
     last = registry.operation("documents.publish", Publish(digest, name, version, media_type, len(content)))

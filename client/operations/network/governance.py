@@ -111,7 +111,9 @@ async def _require_current(session: Session, proposal: bytes) -> None:
     proposed_ms = known.expires_ms - ballot.PROPOSAL_LIFETIME_MS
     async for item in events_of(session.rpc, (told.name,), None):
         if item.event.time_ms >= proposed_ms:
-            raise Refused("governance.outdated", f"{told.name} at height {item.cursor.height}")
+            raise Refused(
+                "governance.outdated", f"approving would undo {told.name} at height {item.cursor.height}"
+            )
 
 
 async def proposals(rpc: RpcClient) -> list[ProposalLine]:

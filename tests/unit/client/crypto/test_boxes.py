@@ -74,5 +74,5 @@ def test_a_box_of_a_given_key_is_the_same_each_time_and_opens_as_any() -> None:
     sealed = boxes.seal_from(once, reader.public, b"a secret")
     assert sealed == boxes.seal_from(once, reader.public, b"a secret")
     assert boxes.open_sealed(reader, sealed) == b"a secret"
-    with pytest.raises(Refused, match="no secret can be shared"):
+    with pytest.raises(Refused, match="invalid for key exchange"):
         boxes.seal_from(once, bytes(32), b"a secret")

@@ -59,7 +59,7 @@ def test_every_changed_byte_shows(sealed: tuple[bytes, bytes]) -> None:
     raw, digest = sealed
     for place in range(0, len(raw), 97):
         changed = raw[:place] + bytes([raw[place] ^ 1]) + raw[place + 1 :]
-        with pytest.raises(Refused, match="not the conditions"):
+        with pytest.raises(Refused, match="conditions do not match the digest"):
             open_conditions(changed, digest, CHAIN, [CONSENT], ONE)
     # And where the consent named the changed bytes, the cipher's own tag.
     changed = raw[:-1] + bytes([raw[-1] ^ 1])

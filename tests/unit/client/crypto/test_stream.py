@@ -181,7 +181,7 @@ def test_other_plaintexts_than_the_honest_one_are_refused(plain: bytes, tags: li
 
 def test_a_wrong_length_is_the_callers_error() -> None:
     for length in (4, 6):
-        with pytest.raises(ValueError, match="announced"):
+        with pytest.raises(ValueError, match="were declared"):
             list(stream.seal_stream(KEY, ASSOCIATED, length, [b"hello"]))
     with pytest.raises(Refused) as caught:
         list(stream.seal_stream(KEY, ASSOCIATED, stream.PAYLOAD_BYTES_MAX + 1, []))

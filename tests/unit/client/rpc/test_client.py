@@ -289,11 +289,11 @@ async def test_a_silent_server_times_out() -> None:
     ("answer", "reason"),
     [
         (replies(b"<html>", content_type="text/html"), "not JSON"),
-        (replies(b"{"), "no JSON-RPC"),
-        (replies(b"[]"), "no JSON-RPC"),
-        (replies(b"[" * 100_000), "no JSON-RPC"),
-        (replies(b"{}"), "no request of ours"),
-        (replies(b'{"jsonrpc":"2.0","id":-1,"result":{}}'), "no request of ours"),
+        (replies(b"{"), "not valid JSON-RPC"),
+        (replies(b"[]"), "not valid JSON-RPC"),
+        (replies(b"[" * 100_000), "not valid JSON-RPC"),
+        (replies(b"{}"), "does not match any request"),
+        (replies(b'{"jsonrpc":"2.0","id":-1,"result":{}}'), "does not match any request"),
         (
             replies(b'{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"a\\u001b[31mb"}}'),
             "a\N{REPLACEMENT CHARACTER}.31mb",

@@ -45,9 +45,9 @@ def test_keys_have_their_widths(parts: tuple[bytes, ...]) -> None:
 
 def test_a_value_beyond_its_bounds_is_not_written() -> None:
     state = Overlay(MemoryState())
-    with pytest.raises(ValueError, match="passes its bounds"):
+    with pytest.raises(ValueError, match="exceeds its bounds"):
         SLOT.put(state, Value("abcde"), *KEY)
-    with pytest.raises(ValueError, match="passes its bounds"):
+    with pytest.raises(ValueError, match="exceeds its bounds"):
         Slot(b"T", (16, 2), Value, 3).put(state, Value("abcd"), *KEY)
     assert state.changes() == []
 

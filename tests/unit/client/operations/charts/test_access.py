@@ -155,7 +155,7 @@ async def test_what_cannot_be_asked_is_refused_by_its_code(care: MemoryNetwork) 
 
 
 async def test_too_many_are_refused_with_what_to_call_instead(care: MemoryNetwork) -> None:
-    with pytest.raises(Refused, match=r"257 records; at most 256 .*`charts.read_records` reads any number"):
+    with pytest.raises(Refused, match=r"257 records; at most 256 .*`charts.read_records` to read any number"):
         await access.request(care.south, "TREAT", record_ids=[bytes(16)] * 257)
 
 
@@ -293,7 +293,7 @@ async def test_what_all_custodians_hold_back_is_named_with_the_reason(
     monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
     imported, asked = await asked_for(care, 3)
     holding = Holding(care.rpc, asked, imported.records[1:2])
-    with pytest.raises(Refused, match=r"1 of 3 records could not be opened; `partial=True`"):
+    with pytest.raises(Refused, match=r"1 of 3 records could not be opened; pass `partial=True`"):
         await access.fetch(care.south, asked, holding, holding)  # type: ignore[arg-type]
     found = await access.fetch(care.south, asked, holding, holding, partial=True)  # type: ignore[arg-type]
     assert [one.record for one in found] == [imported.records[0], imported.records[2]]
@@ -529,7 +529,7 @@ async def test_a_frozen_custodian_that_is_needed_is_named_soon(
 ) -> None:
     monkeypatch.setattr(releases, "SILENCE_S", 0.01)
     _, asked = await asked_for(care, 1)
-    with pytest.raises(Refused, match=r"rpc\.timeout: http://frozen says nothing"):
+    with pytest.raises(Refused, match=r"rpc\.timeout: the custodian at http://frozen does not respond"):
         await access.fetch(care.south, asked, Frozen())  # type: ignore[arg-type]
 
 
@@ -562,7 +562,9 @@ async def test_names_and_reasons_fill_memory_as_well(
 
     monkeypatch.setattr(releases, "FETCH_BYTES_MAX", 3 * 100 * access.WITHHELD_BYTES)
     monkeypatch.setattr(releases, "PAGES_MAX", 8)
-    with pytest.raises(Refused, match=r"custodian\.release_too_large: more than 76800 bytes"):
+    with pytest.raises(
+        Refused, match=r"custodian\.release_too_large: the custodian's response exceeds 76800 bytes"
+    ):
         await access.fetch(care.south, asked, Talkative())  # type: ignore[arg-type]
 
 

@@ -226,7 +226,7 @@ async def _chart(*, partial: bool) -> charts.Chart:
 
 async def test_a_part_is_given_for_the_whole_to_nobody(chart: Custody) -> None:
     chart.broken = {IDS[7]: "sealing.too_few_partials"}
-    with pytest.raises(Refused, match=rf"too_few_partials.*`partial=True` gives the {len(IDS) - 1} that"):
+    with pytest.raises(Refused, match=rf"too_few_partials.*`partial=True` to get the {len(IDS) - 1} that"):
         await _chart(partial=False)
     chart.broken = {}
     assert len(await _chart(partial=False)) == len(IDS)

@@ -90,7 +90,9 @@ async def test_who_signed_what_twice_and_where_is_said_in_words() -> None:
     seal, prepare = await node.read()
     assert seal.kind == "seal"
     who = f"validator {LIAR.public.hex()} of institution {ANNA.hex()}"
-    assert seal.words == f"{who} sealed two blocks at height 12, view 3: {'a' * 16}… and {'b' * 16}…"
+    assert (
+        seal.words == f"{who} signed commits for two blocks at height 12, view 3: {'a' * 16}… and {'b' * 16}…"
+    )
     assert prepare.kind == "prepare"
     assert prepare.words.startswith(f"{who} prepared two blocks at height 13, view 0")
     assert (seal.fault.reporter, seal.fault.reported_height) == (BERT, 14)
@@ -104,7 +106,7 @@ async def test_two_claims_for_one_view_are_told_as_claims() -> None:
     node.proved(Evidence(VoteKind.VIEW_CHANGE, 5, 2, LIAR.public, *(one for pair in pairs for one in pair)))
     (line,) = await node.read()
     assert line.kind == "view change"
-    assert "claimed two things when it went to view 2 at height 5" in line.words
+    assert "sent two conflicting view changes for view 2 at height 5" in line.words
 
 
 @pytest.mark.parametrize("count", range(5))

@@ -54,8 +54,8 @@ async def told(question: Any) -> str:
 
 async def test_the_door_opens_with_the_answer_alone(node: Any) -> None:
     await leave(node)
-    assert await told(fetch(node, wrong(1))) == "letters.wrong_answer: the node takes 4 more tries"
-    assert await told(fetch(node, None)) == "letters.wrong_answer: the node takes 4 more tries"
+    assert await told(fetch(node, wrong(1))) == "letters.wrong_answer: the node allows 4 more tries"
+    assert await told(fetch(node, None)) == "letters.wrong_answer: the node allows 4 more tries"
     assert await fetch(node, RIGHT) == LETTER
     assert await fetch(node, None, PETRA) == LETTER
     assert (await told(fetch(node, RIGHT, PAUL))).startswith("letters.not_yours")
@@ -64,7 +64,7 @@ async def test_the_door_opens_with_the_answer_alone(node: Any) -> None:
 async def test_tries_run_out_for_good_and_the_patient_reads_on(node: Any) -> None:
     await leave(node)
     said = [await told(fetch(node, wrong(number))) for number in range(TRIES_MAX)]
-    assert said[-2] == "letters.wrong_answer: the node takes one more try"
+    assert said[-2] == "letters.wrong_answer: the node allows one more try"
     assert said[-1].startswith("letters.locked")
     assert (await told(fetch(node, RIGHT))).startswith("letters.locked")
     node.desk._index = LetterIndex(node.store)  # as after a start
