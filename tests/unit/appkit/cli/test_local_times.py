@@ -68,7 +68,7 @@ def test_one_moment_in_many_spellings(text: str) -> None:
         ("3/4/2027 9:30", "may be 2027-03-04 or 2027-04-03"),
         ("26-12-28 9:30", "is not a date"),
         ("2026-02-30 9:30", "'2026-02-30' is not a date"),
-        ("2026-12-28 25:00", "there is no 25:00"),
+        ("2026-12-28 25:00", "25:00 is not a valid time of day"),
         ("2026-12-28 13:00 pm", "has no pm"),
         ("2027-03-28 02:30", "the clocks go forward"),
         ("2026-10-25 02:30", "that time occurs twice"),

@@ -293,7 +293,7 @@ async def test_an_observer_needs_one_way_in(four: ChainHarness) -> None:
     node.outlet.peers = frozenset()
     healthy, reason = service.healthy()
     assert not healthy
-    assert reason.endswith(": 0 of 4 answer, 1 are needed")
+    assert reason.endswith(": 0 of 4 validators reachable, 1 are needed")
 
 
 async def test_health_says_why_not(four: ChainHarness) -> None:
