@@ -105,7 +105,9 @@ def test_what_is_not_there_is_none_and_what_is_no_fhir_is_refused() -> None:
     for read in (fhir.read_covers, fhir.read_bills, fhir.read_replies, fhir.read_remittances):
         assert len(read(whole)) == 1
         assert read(raw({"resourceType": "Patient", "id": "p"})) == []
-        assert refused({"claim": 1}, read).startswith("claims.bad_document: it has no resource")
+        assert refused({"claim": 1}, read).startswith(
+            "claims.bad_document: the file contains no FHIR resource"
+        )
         assert refused(b"1 visit, 120 dollars", read).startswith("bundle.not_json")
 
 
@@ -335,11 +337,14 @@ def test_a_line_that_an_update_takes_out_is_not_asked_for() -> None:
             "claims.bad_member: Claim.item[0].servicedDate: '2026-02-30'",
         ),
         (claim(item(servicedDate="0202-03-02")), "the year must be from 1971"),
-        (claim(item(quantity={"value": "many"})), "Claim.item[0].quantity.value: 'many' is no amount"),
-        (claim(item(productOrService="VISIT")), "Claim.item[0].productOrService: no object"),
-        (claim(use="gift"), "Claim.use: 'gift' is none of"),
+        (
+            claim(item(quantity={"value": "many"})),
+            "Claim.item[0].quantity.value: 'many' is not a valid amount",
+        ),
+        (claim(item(productOrService="VISIT")), "Claim.item[0].productOrService: expected an object"),
+        (claim(use="gift"), "Claim.use: 'gift' is not one of"),
         (claim(status="draft"), "Claim.status: the resource is a draft"),
-        (claim(status="lost"), "Claim.status: 'lost' is none of"),
+        (claim(status="lost"), "Claim.status: 'lost' is not one of"),
         (claim(modifierExtension=[{"url": "x"}]), "Claim.modifierExtension: this modifier extension changes"),
         (claim(*[item()] * (LINES_MAX + 1)), "claims.too_many_lines: Claim.item has 101; the limit is 100"),
         (claim(item(detail=[{"net": money(0)}] * 101)), "claims.too_many_lines: Claim.item[0] has 101"),
