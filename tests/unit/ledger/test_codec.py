@@ -122,7 +122,7 @@ def test_the_limit_is_on_the_raw_bytes() -> None:
 
 
 def test_the_message_names_types_and_unions() -> None:
-    with pytest.raises(Refused, match="no Number"):
+    with pytest.raises(Refused, match="not a valid Number"):
         codec.decode(b"", Number, 10)
     for kind in (Apple | Pear, list[Number]):
         assert code_of(b"", kind) == "codec.malformed"

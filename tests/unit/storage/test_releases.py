@@ -105,7 +105,7 @@ def test_the_rows_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_place_beyond_the_last_is_a_mistake() -> None:
     journal = ReleaseJournal(MemoryKV())
     for bad in (-1, releases.PLACES_MAX):
-        with pytest.raises(ValueError, match="place"):
+        with pytest.raises(ValueError, match="record position"):
             journal.note([noted(A, bad)])
     with pytest.raises(ValueError, match="once"):
         journal.note([noted(A, 0), noted(A, 1)])

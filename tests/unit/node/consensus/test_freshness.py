@@ -178,7 +178,7 @@ async def test_a_block_that_a_quorum_sealed_counts_before_most_have_committed_it
         "sealed_height",
         property(lambda replica: sealed.get(replica) or own(replica)),
     )
-    assert "a quorum of validators 4" in await refusal(table.asking[0])
+    assert "a quorum of validators has reached 4" in await refusal(table.asking[0])
 
 
 async def test_who_is_cut_off_is_stale_at_once_and_old_blocks_do_not_help() -> None:
@@ -225,7 +225,7 @@ async def test_validators_of_the_first_release_are_asked_what_they_know() -> Non
         table.old = old
         await table.asking[0].confirm()
         table.grow(1, (1, 2, 3))
-        assert "a quorum of validators 4" in await refusal(table.asking[0])
+        assert "a quorum of validators has reached 4" in await refusal(table.asking[0])
 
 
 async def test_an_observer_that_reaches_one_node_hears_a_quorum_through_it() -> None:
@@ -234,7 +234,7 @@ async def test_an_observer_that_reaches_one_node_hears_a_quorum_through_it() -> 
     table.links.add(frozenset((0, 4)))
     await table.asking[4].confirm()
     table.grow(1, (0, 1, 2, 3))
-    assert "a quorum of validators 4" in await refusal(table.asking[4])
+    assert "a quorum of validators has reached 4" in await refusal(table.asking[4])
 
 
 async def test_a_clock_that_jumps_is_corrected_and_forgotten() -> None:

@@ -190,7 +190,7 @@ async def test_two_that_forgot_do_not_believe_each_other() -> None:
     async with asking(network, 0, 1):
         for index in (0, 1):
             await until(lambda: len(network.restarts[index]._answers) == 3)  # noqa: B023
-            assert "2 of 3 validators that remember" in network.restarts[index].silent
+            assert "2 of 3 validators with an intact vote log" in network.restarts[index].silent
         await network.settle()
         assert network.released[:2] == [None, None]
         network.dead = set()

@@ -110,7 +110,7 @@ def test_messages_say_what_to_change() -> None:
 
     assert "line 2, column 1" in message(b'{"a":\n')
     assert "offset 1" in message(b'"\xff"')
-    assert "'a' stands twice" in message(b'{"a":1,"b":2,"a":3}')
+    assert "'a' appears twice" in message(b'{"a":1,"b":2,"a":3}')
     assert "'parms'" in message(b'{"jsonrpc":"2.0","method":"m","parms":{}}')
     assert "at most 50" in message(json.dumps([1] * 51).encode())
 

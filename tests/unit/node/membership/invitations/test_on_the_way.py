@@ -43,7 +43,7 @@ async def test_another_invitation_is_taken_up(
     node = OnTheWay(config, wallet)
     for _ in range(4):
         await node.ask(wallet)
-    assert node.open().startswith("invitation.taken_back: The inviting institution has taken")
+    assert node.open().startswith("invitation.taken_back: The inviting institution revoked")
     assert came == [invitation.seed] * 2
     another, kept = invited(host), config.folder / joining_node.KEPT_FILE
     write_atomically(kept, to_json(another))
