@@ -138,7 +138,7 @@ def test_a_misspelt_member_is_refused_and_letter_case_is_no_misspelling() -> Non
 
 
 def test_a_member_that_comes_twice_is_refused() -> None:
-    with pytest.raises(Refused, match="twice"):
+    with pytest.raises(Refused, match="duplicate key"):
         documents.read_request(b'{"purpose": "health", "purpose": "care"}')
 
 

@@ -230,7 +230,7 @@ def test_who_uses_a_device_and_when_it_was_calibrated() -> None:
             "valueQuantity.value: 'high'",
         ),
         ({"effectiveDateTime": "2026-03-02T12:00"}, "devices.bad_member", "the time has no zone"),
-        ({"status": "done"}, "devices.bad_member", "Observation.status: 'done' is none of"),
+        ({"status": "done"}, "devices.bad_member", "Observation.status: 'done' is not one of"),
         (
             {"modifierExtension": [{"url": "urn:x"}]},
             "devices.bad_member",
@@ -250,7 +250,7 @@ def test_what_cannot_be_used_is_refused_by_name(said: dict[str, Any], code: str,
 
 
 def test_a_file_about_something_else_says_what_it_has() -> None:
-    with pytest.raises(Refused, match=r"it has no Observation .* but Patient"):
+    with pytest.raises(Refused, match=r"contains no Observation .*, only Patient"):
         read_fhir(b'{"resourceType": "Patient"}', UTC)
 
 

@@ -57,9 +57,9 @@ async def test_a_reading_is_proved_offline(tmp_path: Path) -> None:
         ("Uhrzeit;Blutdruck\n".encode("utf-16"), "a text"),
         (proof.receipt, "a receipt"),
         (raw[:-1], "it is truncated"),
-        (raw + b"\0", "something else"),
-        (b"\x89PNG\r\n\x1a\n\0", "something else"),
-        (b"\x92\x05\x05", "something else"),
+        (raw + b"\0", "in another format"),
+        (b"\x89PNG\r\n\x1a\n\0", "in another format"),
+        (b"\x92\x05\x05", "in another format"),
     ):
         with pytest.raises(Refused, match=why) as refused:
             proofs.verify(other, genesis)

@@ -94,7 +94,7 @@ def test_a_cost_is_told_as_people_know_it() -> None:
     done = CliRunner().invoke(
         app, ["cost", "100000", "--answers", "2", "--node", "there"], obj=MemoryNode().find
     )
-    assert "± 4.4 persons" in done.output
+    assert "± 4.4 patients" in done.output
     assert json.loads(json.dumps(MemoryNode().run(app, "cost", "5000")))["epsilon"] == pytest.approx(
         0.397, abs=1e-3
     )

@@ -106,7 +106,7 @@ def test_a_table_that_says_nothing_sound_is_refused(said: dict[str, Any], words:
 
 
 def test_no_json_is_refused() -> None:
-    with pytest.raises(Refused, match="no JSON"):
+    with pytest.raises(Refused, match="invalid JSON"):
         design.read(b"{")
 
 

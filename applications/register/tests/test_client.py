@@ -240,5 +240,5 @@ async def test_many_trials_are_found_by_their_words(care: MemoryNetwork) -> None
     assert all(one.is_new for one in taken)
     assert len(await client.find(care.rpc, "")) == count
     assert (await only(care, f"{count - 1} BREAD north")).id == taken[-1].trial
-    with pytest.raises(Refused, match="no 2"):
+    with pytest.raises(Refused, match="no version 2"):
         (await only(care, "NCT00000007")).said(2)

@@ -94,7 +94,7 @@ def test_a_journalist_looks_a_trial_up() -> None:
         "Version 2 changed the primary outcome while recruiting, on 2022-06-01 according to its registry, "
         f"and was recorded here on {dates.day_of(START_MS)}: was: Pain on a 0-10 scale [12 weeks]",
         "from 2022-01-05",
-        "not open yet",
+        "not published yet",
     ):
         assert sentence in shown
     (found,) = told.run("show", NUMBER)

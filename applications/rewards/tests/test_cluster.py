@@ -56,4 +56,4 @@ async def test_the_walk(tmp_path: Path) -> None:
         shown = Console(file=StringIO(), width=80)
         await demo.tell(Stage([cluster.session(place) for place in range(4)], Teller(shown)))
     story = shown.file.getvalue()  # type: ignore[attr-defined]
-    assert (story.count("No."), story.count("7.00 USD are left")) == (2, 1)
+    assert (story.count("No."), story.count("7.00 USD remain")) == (2, 1)
