@@ -11,5 +11,5 @@ def test_json_is_text_with_each_key_once():
     for wrong in (b"{", b"[" * 100_000, rb'"\ud800"'):
         with pytest.raises(ValueError, match="invalid JSON"):
             text_files.read_json(wrong, "it")
-    with pytest.raises(Refused, match="twice"):
+    with pytest.raises(Refused, match="duplicate key"):
         text_files.read_json(b'{"a": 1, "a": 2}', "it")
