@@ -136,7 +136,7 @@ async def test_an_answer_without_end_is_cut(
     monkeypatch.setattr(http_client, "ANSWER_BYTES_MAX", 1_000)
     hospital.faults.append(once(lambda request: web.Response(text=" " * 2_000), times=99))
     async with follow(types=("Patient",)) as rounds:
-        with pytest.raises(Refused, match="more than 1000 bytes"):
+        with pytest.raises(Refused, match="exceeds 1000 bytes"):
             await rounds.once()
 
 

@@ -143,7 +143,7 @@ async def test_a_standalone_application_asks_which_patient_is_meant(north) -> No
         ({"aud": "https://elsewhere.example/fhir"}, "invalid_request", "expected http"),
         ({"aud": None}, "invalid_request", "aud is missing"),
         ({"response_type": "token"}, "unsupported_response_type", "token"),
-        ({"scope": "patient/Observation.rs?code=1"}, "invalid_scope", "Ask for patient/Observation.rs"),
+        ({"scope": "patient/Observation.rs?code=1"}, "invalid_scope", "Request patient/Observation.rs"),
         ({"scope": "user/Observation.rs?category=laboratory"}, "invalid_scope", "?category=laboratory"),
         ({"scope": "system/*.rs"}, "invalid_scope", "system/*.rs"),
         ({"scope": "user/*.rs purpose_of_use=HRESCH"}, "invalid_scope", "HRESCH"),

@@ -154,7 +154,7 @@ async def test_an_assertion_is_good_once(north, service) -> None:
     assert (await ask(north, **proved))[0] == 200
     status, told = await ask(north, **proved)
     assert (status, told["error"]) == (400, "invalid_client")
-    assert "already used" in told["error_description"]
+    assert "used before" in told["error_description"]
 
 
 @pytest.mark.parametrize(
