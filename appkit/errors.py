@@ -31,7 +31,7 @@ AREAS: Final = {
             "command supports it.",
         ),
     },
-    "Founding a network": {
+    "Creating a network": {
         "application.broken": CatalogueEntry(
             "An installed application is incomplete, does not load, or conflicts with another one.",
             "Reinstall or uninstall the package that the message names, or remove its leftover folder.",

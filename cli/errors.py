@@ -26,7 +26,7 @@ AREAS: Final = {
             "`consilium node set`.",
         ),
     },
-    "Founding a network": {
+    "Creating a network": {
         "demo.busy": CatalogueEntry(
             "Another `consilium demo` command is creating or removing a network in the same location.",
             "Wait for it to finish, or stop it with Ctrl-C in its terminal.",
@@ -149,7 +149,7 @@ AREAS: Final = {
             "Check the name, or install the Consilium release or application that provides it.",
         ),
     },
-    "Following a hospital's FHIR server": {
+    "The FHIR connector": {
         "following.stopped": CatalogueEntry(
             "A hospital FHIR server is configured, but its connector is not running, so changes made there "
             "do not reach the network.",

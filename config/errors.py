@@ -17,7 +17,7 @@ AREAS: Final = {
             "release, install that release or remove the setting.",
         ),
     },
-    "Founding a network": {
+    "Creating a network": {
         "clock.real_network": CatalogueEntry(
             "The node is set to use a test clock, but it listens on, or has peers at, a non-loopback "
             "address.",
@@ -25,7 +25,7 @@ AREAS: Final = {
             "that run entirely on loopback.",
         ),
     },
-    "Talking to a node": {
+    "Connecting to a node": {
         "portal.no_name": CatalogueEntry(
             "The portal needs HTTPS and a host name, because browsers allow cryptography only on secure "
             "pages or on localhost.",

@@ -35,7 +35,7 @@ AREAS: Final = {
             "Check the program that wrote the file. Valid medical records are not nested this deeply.",
         ),
     },
-    "Finding patients": {
+    "Patient discovery": {
         "patients.bad_number": CatalogueEntry(
             "The national identifier has the wrong length or invalid check digits.",
             "Check it against the patient's identity document. For privacy, messages never show the "
@@ -52,7 +52,7 @@ AREAS: Final = {
             "country code, as in `us-passport:`.",
         ),
     },
-    "Sums of money": {
+    "Amounts of money": {
         "money.bad_currency": CatalogueEntry(
             "The currency is not a three-letter code.",
             "Use an ISO 4217 currency code, such as `USD`.",

@@ -110,7 +110,7 @@ AREAS: Final = {
             "Check the code on your colleague's screen, or ask them to start again.",
         ),
     },
-    "Following a hospital's FHIR server": {
+    "The FHIR connector": {
         "following.bad_answer": CatalogueEntry(
             "The hospital's FHIR server returned a response that is not valid FHIR, or that never ends.",
             "Report the message to the server's administrator. The connector retries automatically.",

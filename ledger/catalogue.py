@@ -77,7 +77,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "change its owner (`chown`).",
         ),
     },
-    "Founding a network": {
+    "Creating a network": {
         "clock.apart": _entry(
             "A duration such as `30d` counts from block time, which differs from the clocks of a validator "
             "quorum by more than a minute. The chain has stalled, or it followed incorrect clocks earlier.",
@@ -200,7 +200,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "governance propose --add-validator card.json`. After a proven fault, the node needs a new key.",
         ),
     },
-    "Talking to a node": {
+    "Connecting to a node": {
         "institutions.unreached": _entry(
             "This node has no route to the institution's node, or received no response from it.",
             "Retry later, or send the request directly to that institution's node.",
@@ -1050,7 +1050,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the node of the institution that employs them.",
         ),
     },
-    "Wallets and sealing": {
+    "Wallets and encryption": {
         "sealing.bad_partial": _entry(
             "Some custodians returned invalid partial decryptions, and too few valid ones remain.",
             "Try more custodians, and report those that the message names. Their own responses prove the "
@@ -1356,7 +1356,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "lists those that were requested.",
         ),
     },
-    "Finding patients": {
+    "Patient discovery": {
         "patients.bad_card": _entry(
             "The scanned or typed value is not a patient card or one-time key, or the card cannot be "
             "accepted this way.",
@@ -1453,7 +1453,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "single-use and expires within minutes.",
         ),
     },
-    "Guests": {
+    "Share links": {
         "guest.bad_link": _entry(
             "This is not a patient's share link, or the link is incomplete.",
             "Copy it whole: it ends in `#/open/` and 22 characters. Or scan the QR code.",
@@ -1479,7 +1479,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check that the node is of the patient's network. Patients find their links with `consilium guest list`.",
         ),
     },
-    "Acts of people at home": {
+    "Relayed operations": {
         "carrying.not_from_home": _entry(
             "The node does not relay this type of operation. It relays only operations that are intended "
             "for home users.",
@@ -1496,7 +1496,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Wait for `retry_after_ms`, then resend the same operations.",
         ),
     },
-    "Rooms": {
+    "Signaling channels": {
         "rooms.bad_signature": _entry(
             "The signaling request is not signed by the key that it names, or the message was modified in "
             "transit.",
@@ -1537,7 +1537,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Retry with the network's time from `node.status`, or correct the clock.",
         ),
     },
-    "Sealed letters": {
+    "Private data": {
         "letters.bad_signature": _entry(
             "The request is not signed by the key that it names, or was modified in transit.",
             "Retry with the requester's wallet, or with the state object's own key.",
@@ -2100,7 +2100,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Encrypt the summary with the institution's current emergency key.",
         ),
     },
-    "Accounting and erasure": {
+    "Access log and erasure": {
         "accounting.bad_signature": _entry(
             "The request for the accounting of disclosures is not signed by the key that submitted the "
             "consultation.",

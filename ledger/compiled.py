@@ -5,8 +5,8 @@ the same bytes, so nodes with and without the extension agree and write the same
 verify or reject anything: unusual input raises `Irregular` and falls back to Python.
 
 Only `client.crypto.group` may use the curve functions. They validate untrusted bytes, so consensus must not depend
-on them. The source is in `compiled/`. docs/adr/0081-hashing-loops-have-compiled-twins.md and
-docs/adr/0083-sealing-multiplies-in-the-optional-wheel.md give the reasons.
+on them. The source is in `compiled/`. docs/adr/0081-optional-rust-extension-for-hashing.md and
+docs/adr/0083-curve-arithmetic-in-the-rust-extension.md give the reasons.
 """
 
 from __future__ import annotations

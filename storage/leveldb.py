@@ -35,7 +35,7 @@ TABLE_FILE_BYTES: Final = 8 * 1024 * 1024
 
 If that level were empty, LevelDB would flush each buffer straight into it and compact it alone. Instead, four
 gather in level 0, overwritten data is dropped there, and lower levels are rewritten once for all four
-(docs/adr/0085-the-chain-stays-in-leveldb.md).
+(docs/adr/0085-keep-leveldb-and-stagger-compactions.md).
 """
 OPEN_FILES_MAX: Final = 256
 OPEN_FILES_MIN: Final = 74

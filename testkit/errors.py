@@ -5,7 +5,7 @@ from typing import Final
 from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 
 AREAS: Final = {
-    "Founding a network": {
+    "Creating a network": {
         "clock.not_followed": CatalogueEntry(
             "The cluster's simulated clock was advanced, but its nodes produced no block with the new time.",
             "Run `consilium cluster status DIR` to check that a quorum is running. Only nodes started with "

@@ -10,7 +10,7 @@ may report the review as overdue. State counts each institution's open and overd
 institutions that have any, so that nodes can show and report them. More than `glass_alarm_count` emergencies by one
 clinician within `glass_alarm_ms` raise an alarm.
 
-docs/adr/0030-break-glass-takes-two-persons.md describes what this does not prevent.
+docs/adr/0030-two-person-break-glass-with-key-bound-licences.md describes what this does not prevent.
 """
 
 from __future__ import annotations

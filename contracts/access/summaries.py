@@ -14,7 +14,7 @@ signed.
 Each access becomes a finished emergency whose id is the first 16 bytes of the entry's hash. It needs a review by
 another institution and appears in the patient's accounting.
 
-docs/adr/0031-summaries-are-opened-without-a-quorum.md describes what this does not prevent.
+docs/adr/0031-offline-emergency-summaries.md describes what this does not prevent.
 """
 
 from __future__ import annotations

@@ -168,7 +168,7 @@ class NodeApi(Protocol):
         ...
 
     async def block(self, height: int) -> StoredBlock:
-        """Return a stored block. Raises Refused `block.unknown`."""
+        """Return a stored block. Raises Refused `chain.unknown_height`."""
         ...
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
