@@ -15,7 +15,7 @@ from consilium.appkit.discovery import Plugin, discover
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:  # A caller that only needs names does not wait for the contracts to load.
-    from consilium.appkit.staff_actions import Desks
+    from consilium.appkit.staff_actions import StaffActionsByApplication
     from consilium.contracts.kernel.operation import Contract, Refusal
     from consilium.contracts.registry import Registry, Rulebook
 
@@ -127,7 +127,7 @@ def offered(what: str) -> Any:
     raise Refused("application.not_offered", what)
 
 
-def staff_actions() -> Desks:
+def staff_actions() -> StaffActionsByApplication:
     """Return the staff actions of each application that has some."""
     return {
         name: plugin.attribute(plugin.manifest.staff_actions, "ACTS")

@@ -36,5 +36,5 @@ class Act(NamedTuple):
     perform: Callable[[Desk, Any], Awaitable[Any]]
 
 
-Desks = Mapping[str, Mapping[str, Act]]
+StaffActionsByApplication = Mapping[str, Mapping[str, Act]]
 """The staff actions by application name and action name."""

@@ -128,11 +128,11 @@ def subject(name: str, words: Sequence[str], run: Callable[[], None]) -> typer.T
             groups[outer].add_typer(groups[path], name=command, help=told["group"])
             continue
         takes = told["takes"] if command in words else []
-        groups[outer].command(command, help=told["help"], epilog=told["epilog"])(_stand_in(takes, run))
+        groups[outer].command(command, help=told["help"], epilog=told["epilog"])(_stub_command(takes, run))
     return groups[""]
 
 
-def _stand_in(takes: Sequence[Described], run: Callable[[], None]) -> Callable[..., None]:
+def _stub_command(takes: Sequence[Described], run: Callable[[], None]) -> Callable[..., None]:
     def command(**given: Any) -> None:
         run()
 

@@ -18,7 +18,7 @@ import typer
 
 import consilium
 from consilium.appkit import plugins
-from consilium.appkit.cli.commands import PLAIN, Commands, Loaded, when_asked_for
+from consilium.appkit.cli.commands import PLAIN, Commands, LazyCommands, deferred_group
 from consilium.appkit.cli.help_pages import example
 from consilium.cli import help_index
 from consilium.cli.groups import ABOUT, APPLICATIONS, MODULES, SECTIONS, SINGLE, is_built_in
@@ -45,9 +45,9 @@ class Consilium(Commands):
                 return commands[name]
             if name in SINGLE:
                 return typer.main.get_group(_subject(ABOUT)).commands[name]
-            return when_asked_for(name, known[name], partial(_subject, name))
+            return deferred_group(name, known[name], partial(_subject, name))
 
-        every: Any = Loaded({**commands, **known}, load)  # typer only reads it
+        every: Any = LazyCommands({**commands, **known}, load)  # typer only reads it
         super().__init__(commands=every, **settings)
 
 
@@ -59,7 +59,7 @@ def _subject(name: str) -> typer.Typer:
             return app
     from consilium.appkit.cli import lazy_imports
 
-    with lazy_imports.quickly():
+    with lazy_imports.fast_imports():
         if plugin := plugins.installed().get(name):
             return cast(typer.Typer, plugin.attribute(plugin.manifest.commands, "app"))
         return cast(typer.Typer, import_module(f"consilium.cli.{MODULES[name]}").app)
@@ -80,7 +80,7 @@ def _node(text: str) -> Node:
     """Resolve `--node` for any command. The import is deferred so that help pages load quickly."""
     from consilium.appkit.cli import lazy_imports
 
-    with lazy_imports.quickly():
+    with lazy_imports.fast_imports():
         from consilium.cli.context.nodes import target
 
     return target(text)

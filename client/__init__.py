@@ -36,7 +36,7 @@ if TYPE_CHECKING:
         letter_digest,
     )
     from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, EventAt, RpcClient
-    from consilium.client.rpc.letters import check_of
+    from consilium.client.rpc.private_data_calls import check_of
     from consilium.client.rpc.values import Hex16, Hex32, Hex64, decode_json, encode_json
     from consilium.client.session import RefusedByLedger, Session, new_id, require_at_most, slices
     from consilium.client.signaling import Room

@@ -15,7 +15,7 @@ from typing import Final
 
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.ledger.errors import Refused
-from consilium.runtime.display_names import Known, cleaned
+from consilium.runtime.display_names import KnownName, sanitise_name
 from consilium.runtime.edited_files import read_edited
 from consilium.runtime.files import alone
 
@@ -41,7 +41,7 @@ class AddressBook:
     def __init__(self, path: Path) -> None:
         self.path = path
 
-    def known(self) -> list[Known]:
+    def known(self) -> list[KnownName]:
         """Return all entries, named ones first. Raises Refused `config.*` if the file is unreadable."""
         found = [known for line in self._lines() if (known := _known(line)) is not None]
         return sorted(found, key=lambda one: not one.name)
@@ -53,7 +53,7 @@ class AddressBook:
 
     def call(self, identifier: bytes, name: str) -> None:
         """Set or replace the name of an id. Raises Refused `cli.bad_value` or `cli.unwritable`."""
-        shown = cleaned(name)
+        shown = sanitise_name(name)
         if not shown:
             raise Refused("cli.bad_value", f"{name[:100]!r} cannot be a name")
         self._change(lambda lines: [*_without(lines, identifier), f"{identifier.hex()} {shown}"])
@@ -91,11 +91,11 @@ class AddressBook:
                 write_over(self.path, "".join(f"{line}\n" for line in after).encode(), SECRET_MODE)
 
 
-def _known(line: str) -> Known | None:
+def _known(line: str) -> KnownName | None:
     matched = _LINE.fullmatch(line.strip())
     if matched is None:
         return None
-    return Known(bytes.fromhex(matched[1]), matched[2] or "", YOU, is_own=bool(matched[2]))
+    return KnownName(bytes.fromhex(matched[1]), matched[2] or "", YOU, is_own=bool(matched[2]))
 
 
 def _without(lines: Sequence[str], identifier: bytes) -> list[str]:

@@ -22,7 +22,7 @@ REMEMBERED_MAX: Final = 10_000
 _T = TypeVar("_T")
 
 
-class Source(Protocol):
+class StateSource(Protocol):
     """A provider of certified state: an `RpcClient`, or the local node."""
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
@@ -35,7 +35,7 @@ class Remembering:
     Key prefixes select the cached entries. A stale entry is harmless because the ledger makes the final decision.
     """
 
-    def __init__(self, source: Source, prefixes: tuple[bytes, ...]) -> None:
+    def __init__(self, source: StateSource, prefixes: tuple[bytes, ...]) -> None:
         self._source = source
         self._prefixes = prefixes
         self._known: dict[bytes, tuple[float, tuple[bytes | None, int]]] = {}
@@ -78,7 +78,7 @@ class _Unread(Exception):
 class CertifiedState:
     """A view of certified state for one query, which fetches each key at most once."""
 
-    def __init__(self, source: Source, known: Mapping[bytes, bytes | None] | None = None) -> None:
+    def __init__(self, source: StateSource, known: Mapping[bytes, bytes | None] | None = None) -> None:
         """Create the view. `known` holds entries that were read earlier or follow from later decisions."""
         self._source = source
         self._recall = source.recall if isinstance(source, Remembering) else None

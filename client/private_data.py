@@ -7,7 +7,8 @@ Encrypt the document, put its digest in the state object, and store it once the 
     sealed = await fetch(session, (), contract.LETTER, visit)  # a reader, at any node
 
 Nodes replicate private data to each other. Pass additional clients instead of `()` to use as fallbacks. The
-contract declares which fields hold the digest and the readers (`contracts.kernel.letters`). Nodes delete the data
+contract declares which fields hold the digest and the readers (`contracts.kernel.private_data_kinds`). Nodes
+delete the data
 automatically once its object has expired.
 """
 
@@ -17,17 +18,17 @@ from collections.abc import Callable, Collection, Coroutine, Sequence
 from typing import Any, Final
 
 from consilium.client.certified_state import CertifiedState
-from consilium.client.custody.fanout import SILENT, hand_over
-from consilium.client.custody.quorum_request import Gathering
-from consilium.client.rpc import RpcClient, letters as rpc
-from consilium.client.rpc.letters import (
+from consilium.client.custody.fanout import SILENT, send_to_all
+from consilium.client.custody.quorum_request import ConcurrentRequests
+from consilium.client.rpc import RpcClient, private_data_calls as rpc
+from consilium.client.rpc.private_data_calls import (
     LETTER_BYTES_MAX as LETTER_BYTES_MAX,
     THING_LETTER_BYTES_MAX as THING_LETTER_BYTES_MAX,
-    Correspondent,
+    PrivateDataSigner,
     letter_digest as letter_digest,
 )
 from consilium.client.session import Session
-from consilium.contracts.kernel.letters import LetterKind
+from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -61,7 +62,7 @@ async def leave(
             "letters.bad_size",
             f"the private data has {len(sealed)} bytes; it must have 1 to {LETTER_BYTES_MAX}",
         )
-    who = Correspondent(
+    who = PrivateDataSigner(
         session.chain_id, None if key else session.identity, key if key else session.wallet.signing
     )
     nodes = {bytes([number]): node for number, node in enumerate(_nodes(session, clients))}
@@ -73,7 +74,7 @@ async def leave(
     def is_enough(served: Collection[bytes]) -> bool:
         return own in served and len(served) >= min(2, len(nodes))
 
-    await hand_over(nodes, hand, is_enough, can_spare=lambda refusal: True)
+    await send_to_all(nodes, hand, is_enough, can_spare=lambda refusal: True)
 
 
 async def fetch(
@@ -94,7 +95,7 @@ async def fetch(
     Raises:
         Refused: `letters.*`, `identity.*`, `vault.*`, `custodian.stale`, `rpc.*`.
     """
-    who = Correspondent(
+    who = PrivateDataSigner(
         session.chain_id, None if key else session.identity, key if key else session.wallet.signing
     )
     named = digest or await _named(session, kind, place)
@@ -111,7 +112,7 @@ async def fetch(
 async def _first(waiting: list[RpcClient], ask: Callable[[RpcClient], Coroutine[Any, Any, bytes]]) -> bytes:
     """Return the first successful response from the nodes, or raise the most informative error."""
     refusals: list[Refused] = []
-    async with Gathering[int, bytes]() as asking:
+    async with ConcurrentRequests[int, bytes]() as asking:
         while waiting or asking.waiting:
             if waiting:
                 asking.ask(len(waiting), ask(waiting.pop(0)))

@@ -15,9 +15,9 @@ import asyncio
 import zlib
 from typing import Any, Final, TypeVar
 
-from consilium.client.rpc import RpcClient, rooms as rpc
+from consilium.client.rpc import RpcClient, signaling_calls as rpc
 from consilium.client.rpc.institutions import ask_institution
-from consilium.client.rpc.rooms import TIME_BYTES, RelaysValue, SaidValue, Speaker
+from consilium.client.rpc.signaling_calls import TIME_BYTES, RelaysValue, SaidValue, SignalingParticipant
 from consilium.contracts.people import identity
 from consilium.ledger.crypto import SigningKey, verify
 from consilium.ledger.errors import Refused
@@ -50,7 +50,7 @@ class Room:
         at: bytes | None = None,
     ) -> None:
         self._client = client
-        self._speaker = Speaker(chain_id, thing, key)
+        self._speaker = SignalingParticipant(chain_id, thing, key)
         self._other = other
         self._at = at
         self._encryption_key: bytes | None = None

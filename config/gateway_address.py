@@ -21,12 +21,12 @@ class Word(msgspec.Struct, frozen=True):
     url: str = ""
 
 
-def leave(folder: Path, word: Word) -> None:
+def publish_address(folder: Path, word: Word) -> None:
     """Publish the gateway's address."""
     write_atomically(folder / FILE, msgspec.json.encode(word) + b"\n")
 
 
-def take_back(folder: Path) -> None:
+def remove_address(folder: Path) -> None:
     """Remove the published address when the gateway stops."""
     (folder / FILE).unlink(missing_ok=True)
 

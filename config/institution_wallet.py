@@ -18,7 +18,7 @@ from consilium.client.wallet import HeldWallet, Wallet, load
 from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import Mark, mark, read_secret
+from consilium.runtime.files import FileVersion, mark, read_secret
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 
 LOOK_EVERY_S: Final = 2.0
@@ -31,11 +31,11 @@ class InstitutionWallet(HeldWallet):
 
     __slots__ = ("_config", "_left", "_taken", "problem")
 
-    def __init__(self, config: Config, wallet: Wallet, taken: list[Mark]) -> None:
+    def __init__(self, config: Config, wallet: Wallet, taken: list[FileVersion]) -> None:
         super().__init__(wallet)
         self._config = config
         self._taken = taken
-        self._left: list[Mark] | None = None
+        self._left: list[FileVersion] | None = None
         """The file versions that failed to open.
 
         They are not retried, because each attempt takes a second of CPU time.
@@ -105,7 +105,7 @@ def open_wallet(config: Config) -> Wallet:
     return load(wallet_path(config), passphrase)
 
 
-def _marks(config: Config) -> list[Mark]:
+def _marks(config: Config) -> list[FileVersion]:
     """Return the change markers of the wallet and its passphrase file, skipping missing files."""
     found, kept = [], config.custodian.passphrase_file
     for path in (wallet_path(config), *([config.folder / kept] if kept else [])):

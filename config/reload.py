@@ -22,7 +22,7 @@ from consilium.runtime.logging.setup import configure_logging
 
 
 @dataclass(frozen=True, slots=True)
-class Reader:
+class ReloadScope:
     """The configuration sections that a process uses, and the keys that it can apply without a restart."""
 
     sections: Collection[str]
@@ -30,10 +30,10 @@ class Reader:
 
 
 LOGGING: Final = ("log.format", "log.level")
-ENDPOINT: Final = Reader(
+ENDPOINT: Final = ReloadScope(
     ("log", "gateway", "intake", "login"), (*LOGGING, "gateway.tls_certificate", "gateway.tls_key")
 )
-NODE: Final = Reader(
+NODE: Final = ReloadScope(
     [name for name in SECTIONS if name not in ("follow", "gateway", "intake", "login")],
     (*LOGGING, "p2p.peers", "p2p.peers_file", *(f"rpc.{key}" for key in RPC_RELOADABLE_KEYS)),
 )
@@ -41,10 +41,10 @@ NODE: Final = Reader(
 _log = structlog.get_logger("consilium.node")
 
 
-class Reloads:
+class ConfigReloader:
     """Reloads the configuration whenever `wanted` is set. `config` is the last one that was loaded."""
 
-    def __init__(self, config: Config, reader: Reader = NODE) -> None:
+    def __init__(self, config: Config, reader: ReloadScope = NODE) -> None:
         self.wanted = asyncio.Event()
         self.config = config
         self._reader = reader

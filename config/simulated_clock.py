@@ -73,10 +73,10 @@ async def reach(sessions: Sequence[Session], time_ms: int) -> None:
         if time_ms > tips[0] > told_ms:
             told_ms = tips[0]
             with contextlib.suppress(Refused):  # the next block already exists, so poll again
-                await _knock(sessions[0], told_ms)
+                await _trigger_block(sessions[0], told_ms)
 
 
-async def _knock(session: Session, tip_ms: int) -> None:
+async def _trigger_block(session: Session, tip_ms: int) -> None:
     nobody = records.enrolment(session, "application", Wallet.create("application", "application"))
     signed = sign_transaction(
         session.wallet.signing,

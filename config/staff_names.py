@@ -13,23 +13,23 @@ import structlog
 
 from consilium.client.address_book import AddressBook
 from consilium.ledger.errors import Refused
-from consilium.runtime.display_names import cleaned
+from consilium.runtime.display_names import sanitise_name
 
 STAFF_FILE: Final = "staff.txt"
 
 _log = structlog.get_logger("consilium.staff")
 
 
-def book_of(folder: Path) -> AddressBook:
+def staff_address_book(folder: Path) -> AddressBook:
     """Return the staff list in a node's folder as an editable address book."""
     return AddressBook(folder / STAFF_FILE)
 
 
 def note_login(folder: Path, who: bytes, name: str) -> None:
     """Save the name from a practitioner's hospital login, unless it cannot be displayed."""
-    if cleaned(name):
+    if sanitise_name(name):
         try:
-            book_of(folder).call(who, name)
+            staff_address_book(folder).call(who, name)
         except Refused as refusal:
             _log.warning("staff.not_named", practitioner=who.hex(), reason=refusal.detail)
 
@@ -38,7 +38,7 @@ class StaffNames:
     """A view of the staff list that reloads when the file changes."""
 
     def __init__(self, folder: Path) -> None:
-        self._book = book_of(folder)
+        self._book = staff_address_book(folder)
         self._stamp: tuple[int, int, int] | None = None
         self._names: dict[bytes, str] = {}
 
@@ -60,4 +60,4 @@ class StaffNames:
         except (OSError, Refused) as error:
             _log.warning("staff.unreadable", path=str(self._book.path), reason=str(error))
             return {}
-        return {one.id: name for one in known if (name := cleaned(one.name))}
+        return {one.id: name for one in known if (name := sanitise_name(one.name))}

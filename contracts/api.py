@@ -12,7 +12,6 @@ from consilium.contracts.kernel.counts import SMALLEST
 from consilium.contracts.kernel.earning import about_key, grant, programme_of
 from consilium.contracts.kernel.expiring import ExpiringList
 from consilium.contracts.kernel.facts import FACTS, Fact, FactKind, meant_for
-from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.kernel.operation import (
     ID_BYTES,
     KEY_BYTES,
@@ -27,7 +26,8 @@ from consilium.contracts.kernel.operation import (
     declared,
 )
 from consilium.contracts.kernel.payments import PAID, PLEDGED, payment, pledge
-from consilium.contracts.kernel.rooms import RoomKind
+from consilium.contracts.kernel.private_data_kinds import LetterKind
+from consilium.contracts.kernel.signaling_kinds import RoomKind
 from consilium.contracts.kernel.workflow import Move, Workflow
 from consilium.contracts.network import documents
 from consilium.contracts.network.documents import (

@@ -39,9 +39,9 @@ if TYPE_CHECKING:
     from consilium.formats.secret_codes import CODE_CHARS, CODE_TEXT_CHARS_MAX, GROUP_CHARS, SECRET_BYTES
     from consilium.runtime.display_names import (
         NAME_CHARS_MAX,
-        Known as KnownName,
-        cleaned as clean_name,
-        likeness as name_likeness,
+        KnownName as KnownName,
+        sanitise_name as clean_name,
+        visual_skeleton as name_likeness,
     )
     from consilium.runtime.edited_files import read_edited
     from consilium.runtime.encodings import as_utf8

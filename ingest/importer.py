@@ -22,7 +22,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.records import records as charts
 from consilium.ingest import enrolment
 from consilium.ingest.classification.links import Sourced, named_classes
-from consilium.ingest.classification.part2 import Programs
+from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
 from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.readers.input_files import read_chart
@@ -153,7 +153,7 @@ async def _prepared(
 
     Also return the categories of the records that later ones may reference.
     """
-    author = await Programs(session).author_of(parsed)
+    author = await Part2Lookup(session).author_of(parsed)
 
     def classify() -> tuple[Prepared, dict[str, tuple[int, ...]]]:
         sourced = [Sourced(entry.full_url, json.loads(entry.raw)) for entry in parsed.entries]

@@ -33,10 +33,10 @@ from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.ingest import enrolment
 from consilium.ingest.classification.table import Table
-from consilium.ingest.intake_classifier import Classing
-from consilium.ingest.matching.deduplication import Recognising
+from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.patient_matching import Document, Whose, Word
+from consilium.ingest.matching.patient_matching import Document, OperatorChoice, PatientMatcher
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
@@ -51,7 +51,7 @@ OPENED_MAX: Final = 1_000
 """The maximum number of decrypted wallets cached during an import."""
 
 
-class Checked(Document, Protocol):
+class ValidatedFile(Document, Protocol):
     """One patient's validated records."""
 
     @property
@@ -70,7 +70,7 @@ class BundleFile:
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class FileImportResult:
     """The result of importing one file.
 
     Attributes:
@@ -206,7 +206,7 @@ def wallet_path(folder: Path, key: PatientKey) -> Path:
 
 
 class SingleAccount:
-    """A single patient's own wallet. `Whose` checks each file against its `identity`."""
+    """A single patient's own wallet. `PatientMatcher` checks each file against its `identity`."""
 
     def __init__(self, path: Path, passphrase: str) -> None:
         self._path = path
@@ -227,7 +227,7 @@ class SingleAccount:
         wallets.save(wallet, self._path, self._passphrase, replace=True)
 
 
-class AccountElsewhere:
+class ExternalAccount:
     """An account known only by its id, for example to a laboratory. Records are delivered to it without a wallet."""
 
     def __init__(self, identity: bytes) -> None:
@@ -277,13 +277,13 @@ class Intake:
         rpc: RpcClient,
         genesis: Genesis,
         institution: Wallet,
-        accounts: Accounts | AccountElsewhere,
+        accounts: Accounts | ExternalAccount,
         journal: IntakeJournal,
         *,
         others: Mapping[bytes, RpcClient] | None = None,
         vaults: Sequence[RpcClient] = (),
         systems: Iterable[str] = (),
-        word: Word | None = None,
+        word: OperatorChoice | None = None,
         table: Table | None = None,
         recorder: Session | None = None,
         welcomed: dict[bytes, ClassMap] | None = None,
@@ -297,11 +297,11 @@ class Intake:
         self._journal = journal
         self._others = dict(others or {})
         self._vaults = tuple(vaults)
-        self._whose = Whose(accounts, journal, systems, word)
-        self._classing = Classing(self._session, journal, table)
-        self._recognising = Recognising(self._session, journal)
+        self._whose = PatientMatcher(accounts, journal, systems, word)
+        self._classing = ImportClassifier(self._session, journal, table)
+        self._recognising = RecordDeduplicator(self._session, journal)
 
-    async def require_importable(self, file: Checked, *, again: bool = False) -> None:
+    async def require_importable(self, file: ValidatedFile, *, again: bool = False) -> None:
         """Raise Refused if the file's patient is uncertain, or if the file was already imported and `again` is not
         set.
 
@@ -314,7 +314,7 @@ class Intake:
             await self.require_new(file)
         await asyncio.to_thread(self._whose.owner, file)
 
-    async def require_new(self, file: Checked) -> None:
+    async def require_new(self, file: ValidatedFile) -> None:
         """Check that the file has not been imported.
 
         Raises:
@@ -354,12 +354,12 @@ class Intake:
 
     async def take(
         self,
-        file: Checked,
+        file: ValidatedFile,
         progress: Callable[[int, int], None] = lambda done, total: None,
         *,
         again: bool = False,
         keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]] | None = None,
-    ) -> Taken:
+    ) -> FileImportResult:
         """Import a file: enrol its patient if necessary, then classify, encrypt and anchor its new records.
 
         New versions replace old ones, and `again` also imports duplicates. `keep_same` is awaited with `Taken.same`
@@ -371,7 +371,7 @@ class Intake:
         """
         owner = await asyncio.to_thread(self._whose.owner, file)
         key = owner.known.person
-        if isinstance(self._accounts, AccountElsewhere):
+        if isinstance(self._accounts, ExternalAccount):
             patient, wallet = self._accounts.identity, None
             if (await self._session.identity_of(patient)).kind != identity.PATIENT:
                 raise Refused("records.not_a_patient", patient.hex())
@@ -384,7 +384,7 @@ class Intake:
         found = await self._recognising.sort(patient, prepared.payloads, conditions, again=again)
         class_map, notes = None, owner.notes
         if wallet is not None:
-            class_map = await self._welcome(wallet, file, key)
+            class_map = await self._prepare_account(wallet, file, key)
         else:
             await enrolment.require_custody(self._session, patient)
             await asyncio.to_thread(self._whose.opened, file, patient)
@@ -392,9 +392,9 @@ class Intake:
         notes += found.notes
         if not found.payloads:
             corrected = await self._recognising.correct(patient)
-            return Taken(
+            return FileImportResult(
                 file.path,
-                await self._nothing(patient),
+                await self._empty_import(patient),
                 0,
                 (),
                 notes,
@@ -433,7 +433,7 @@ class Intake:
             )
         unserved = () if wallet is None else await enrolment.unserved(self._session, imported, self._others)
         kept = self._accounts.path(key) if isinstance(self._accounts, FolderAccounts) else None
-        return Taken(
+        return FileImportResult(
             file.path,
             imported,
             _sensitive(found.payloads),
@@ -449,13 +449,13 @@ class Intake:
         """Apply the version replacements that an interrupted import left pending, and return their number."""
         return await self._recognising.correct(patient)
 
-    async def _nothing(self, patient: bytes) -> Imported:
+    async def _empty_import(self, patient: bytes) -> Imported:
         """Return an empty result for a file that contained only duplicates."""
         general, _, _ = await recording.general_compartment(self._session, patient)
         height = int((await self._rpc.status())["height"])
         return Imported(patient, general, b"", (), (), (), height)
 
-    async def _welcome(self, patient: Wallet, file: Checked, key: PatientKey) -> ClassMap:
+    async def _prepare_account(self, patient: Wallet, file: ValidatedFile, key: PatientKey) -> ClassMap:
         """Set up the patient's account if necessary, authorise this institution to record, and return the category
         map.
         """
@@ -486,7 +486,7 @@ class Intake:
             )
         return tuple(notes)
 
-    async def _admit(self, patient: Wallet, file: Checked, key: PatientKey) -> Wallet:
+    async def _admit(self, patient: Wallet, file: ValidatedFile, key: PatientKey) -> Wallet:
         """Enrol the patient, open their compartments, deliver key shares, and return the updated wallet."""
         own = Session(self._rpc, self._genesis, patient)
         others = await enrolment.admit(self._session, patient, self._others)
@@ -504,7 +504,7 @@ class Intake:
         return patient
 
     def _save(self, key: PatientKey, wallet: Wallet) -> None:
-        if not isinstance(self._accounts, AccountElsewhere):
+        if not isinstance(self._accounts, ExternalAccount):
             self._accounts.save(key, wallet)
 
 

@@ -8,7 +8,7 @@ import json
 from consilium.client.session import Session
 from consilium.ingest.classification.classifier import Author
 from consilium.ingest.classification.links import Sourced, links_of, named_classes
-from consilium.ingest.classification.part2 import Programs
+from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
@@ -16,12 +16,12 @@ from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.validation.bundle import Bundle
 
 
-class Classing:
+class ImportClassifier:
     """Classifies the files of one import run. Raises Refused `records.journal_unusable`, and as `RpcClient.events`."""
 
     def __init__(self, session: Session, journal: IntakeJournal, table: Table | None = None) -> None:
         self.table = table or network_table()
-        self._programs = Programs(session)
+        self._programs = Part2Lookup(session)
         self._earlier = EarlierClasses(journal, session.wallet)
         self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
         self._last: tuple[Bundle, list[Sourced]] | None = None

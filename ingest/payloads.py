@@ -19,7 +19,7 @@ from consilium.client.crypto.envelope import (
 from consilium.client.operations.records.records import Payload
 from consilium.contracts.records.records import BUNDLE_RECORDS_MAX
 from consilium.ingest.classification.classifier import NOT_PART2, Author, Classified, authors_of, classify
-from consilium.ingest.classification.contained import freed_from
+from consilium.ingest.classification.contained import extract_contained
 from consilium.ingest.classification.links import Sourced
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.validation.bundle import Bundle, Entry
@@ -78,7 +78,9 @@ def prepare(
     )
     names = _names(bundle.entries)
     entries = list(zip(bundle.entries, resources, classified, strict=True))
-    freed = [one for entry, resource, found in entries for one in freed_from(entry, resource, found, table)]
+    freed = [
+        one for entry, resource, found in entries for one in extract_contained(entry, resource, found, table)
+    ]
     if freed and len(entries) + len(freed) > BUNDLE_RECORDS_MAX:
         told = f"{len(entries)} entries, and {len(freed)} records in withheld documents; at most {BUNDLE_RECORDS_MAX}"
         raise Refused("bundle.oversized", told)

@@ -21,7 +21,7 @@ _LINGER_NOT: Final = struct.pack("ii", 1, 0)
 _ENDINGS: Final = (aiohttp.WSMsgType.CLOSE, aiohttp.WSMsgType.CLOSING, aiohttp.WSMsgType.CLOSED)
 
 
-def heard(about: str) -> str:
+def sanitise_about(about: str) -> str:
     """Truncate a peer's capability string, or discard it unless it is printable ASCII, because it may be logged or
     displayed.
     """
@@ -49,7 +49,7 @@ class Connection:
         """`about` is the peer's capability string. `release` frees aiohttp's resources other than the WebSocket."""
         self._socket = socket
         self._release = release
-        self.about: str = heard(about)
+        self.about: str = sanitise_about(about)
         # Get it now, because asyncio's TLS transport cannot return it after closing.
         self._raw = socket.get_extra_info("socket")
 

@@ -16,10 +16,10 @@ from yarl import URL
 
 from consilium.ledger.errors import PeerFault
 from consilium.p2p import tls
-from consilium.p2p.absences import DIAL_FAILED, Absences
 from consilium.p2p.connection import ABOUT_HEADER, Connection
 from consilium.p2p.frame import FRAME_BYTES_MAX, GARBAGE_WEIGHT, Lane
 from consilium.p2p.handshake import Verdict, hello, read_welcome
+from consilium.p2p.outage_log import DIAL_FAILED, OutageLog
 from consilium.p2p.policy import PROTOCOL_VERSION, Address, MeshPolicy
 
 PATH: Final = "/"
@@ -36,14 +36,14 @@ class Dialer:
         chain_id: bytes,
         policy: MeshPolicy,
         about: str = "",
-        absences: Absences | None = None,
+        absences: OutageLog | None = None,
         traces: Sequence[aiohttp.TraceConfig] = (),
     ) -> None:
         """`absences` receives dial failures, and `traces` observe the requests."""
         self._chain_id = chain_id
         self._policy = policy
         self._headers = {ABOUT_HEADER: about} if about else {}
-        self._absences = absences or Absences()
+        self._absences = absences or OutageLog()
         self.duplicates = 0
         """The number of times that a peer rejected this node as already connected."""
         tracing = aiohttp.TraceConfig()

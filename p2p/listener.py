@@ -31,9 +31,9 @@ from consilium.p2p.connection import ABOUT_HEADER, Connection
 from consilium.p2p.frame import FRAME_BYTES_MAX, GARBAGE_WEIGHT
 from consilium.p2p.metrics import MeshMetrics
 from consilium.p2p.policy import Address, MeshPolicy
-from consilium.runtime.net.abort import cut
-from consilium.runtime.net.connection_slots import Places
-from consilium.runtime.net.listener import Door
+from consilium.runtime.net.abort import abort_transport
+from consilium.runtime.net.connection_slots import ConnectionSlots
+from consilium.runtime.net.listener import PortListener
 
 FAILURES_SAID_EVERY_S: Final = 10.0
 """The minimum interval between logged handshake failures. All failures are counted."""
@@ -93,7 +93,7 @@ class Listener:
         self._silent_until_s = 0.0
         self._unsaid = 0
         self._admissions: dict[object, _Admission] = {}
-        self._places: Places[asyncio.Task[None]] = Places(
+        self._places: ConnectionSlots[asyncio.Task[None]] = ConnectionSlots(
             policy.handshakes_max, policy.handshakes_per_host_max, policy.handshakes_fair, random.choice
         )
         self._handshakes: Counter[bytes] = Counter()
@@ -110,7 +110,7 @@ class Listener:
             max_headers=REQUEST_HEADERS_MAX,
             read_bufsize=FRAME_BYTES_MAX,
         )
-        self._door = Door("p2p", address.host, address.port)
+        self._door = PortListener("p2p", address.host, address.port)
         self.port: int = self._door.port
 
     async def run(self, group: asyncio.TaskGroup) -> None:
@@ -183,7 +183,7 @@ class Listener:
             admission.authorized.cancel()
             admission.socket.cancel()
             admission.over.set()
-            cut(transport)
+            abort_transport(transport)
 
     async def _greet(self, key: bytes, admission: _Admission) -> Serve | None:
         if not self._host.authorize(key) or self._handshakes[key] >= self._policy.handshakes_per_peer_max:

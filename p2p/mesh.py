@@ -27,17 +27,17 @@ import structlog
 
 from consilium.ledger.crypto import KEY_BYTES, SigningKey
 from consilium.ledger.errors import PeerFault, Refused
-from consilium.p2p.absences import Absences
-from consilium.p2p.connection import ABOUT_CHARS_MAX, Connection, heard
+from consilium.p2p.connection import ABOUT_CHARS_MAX, Connection, sanitise_about
 from consilium.p2p.dialer import Dialer
 from consilium.p2p.frame import GARBAGE_WEIGHT, KIND_MAX, Lane, Message, check_limits
 from consilium.p2p.handshake import Verdict, judge, read_hello, welcome
+from consilium.p2p.invitees import Attend, InviteeGate
 from consilium.p2p.listener import Host, Listener, Serve
 from consilium.p2p.metrics import MeshMetrics, PeerStatus
+from consilium.p2p.outage_log import OutageLog
 from consilium.p2p.peer import Link, Peer, Port
 from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.tls import Credentials
-from consilium.p2p.visitors import Attend, Visitors
 
 __all__ = ["Address", "Lane", "Mesh", "MeshPolicy", "PeerStatus"]
 
@@ -76,7 +76,7 @@ class Mesh:
         """
         if len(chain_id) != CHAIN_ID_BYTES:
             raise ValueError(f"a chain id has {CHAIN_ID_BYTES} bytes, not {len(chain_id)}")
-        if heard(about) != about:
+        if sanitise_about(about) != about:
             raise ValueError(
                 f"{len(about)} characters about this node; {ABOUT_CHARS_MAX} of ASCII are the limit"
             )
@@ -84,8 +84,8 @@ class Mesh:
         self.about = about
         self.policy = policy or MeshPolicy()
         self.metrics = MeshMetrics()
-        self._absences = Absences()
-        self._visitors = Visitors()
+        self._absences = OutageLog()
+        self._visitors = InviteeGate()
         self._chain_id = chain_id
         self._limits = check_limits(limits)
         self._handler = handler

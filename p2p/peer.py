@@ -20,11 +20,11 @@ from typing import Final
 
 import aiohttp
 
-from consilium.p2p.box import Inbox, Outbox
 from consilium.p2p.connection import Connection
 from consilium.p2p.frame import Chunker, Lane, Message, Reassembler
 from consilium.p2p.metrics import LaneMetrics, MeshMetrics, PeerStatus
 from consilium.p2p.policy import Address, MeshPolicy
+from consilium.p2p.queues import Inbox, Outbox
 from consilium.p2p.score import Score
 from consilium.runtime.rate_limit import RateLimiter
 
@@ -64,7 +64,7 @@ class Port:
         self.links = 0
 
 
-class Pulse:
+class LinkTimer:
     """A link's heartbeat and timeout timer.
 
     `reading_s` and `sending_s` are the loop times at which a pending read or write began, or None. `beat` is called
@@ -158,7 +158,7 @@ class Link:
         self._policy = policy
         self._reassembler = Reassembler(limits)
         self._closing = asyncio.get_running_loop().create_future()
-        self._pulse = Pulse(policy, self._beat, self._gone)
+        self._pulse = LinkTimer(policy, self._beat, self._gone)
         self._beat_due = False
 
     def close(self, reason: str, *, reset: bool) -> None:

@@ -13,14 +13,14 @@ from typing import Final, Generic, TypeVar
 from consilium.ledger.errors import Refused
 from consilium.runtime.threads import OWN_WAITING_MAX, Bulkhead
 
-ROUND_MAX: Final = 64
+BATCH_SIZE_MAX: Final = 64
 """The largest batch. The first call in a batch waits for the last."""
 
 _In = TypeVar("_In")
 _Out = TypeVar("_Out")
 
 
-class Rounds(Generic[_In, _Out]):
+class BatchExecutor(Generic[_In, _Out]):
     """Batches concurrent requests to `work`, which returns one result or `Refused` per request, in order.
 
     At most `at_once` batches run at a time, in the thread pool named `part` (`runtime.threads`). If too many
@@ -71,7 +71,7 @@ class Rounds(Generic[_In, _Out]):
 
     async def _rounds(self) -> None:
         while self._waiting:
-            taken, self._waiting = self._waiting[:ROUND_MAX], self._waiting[ROUND_MAX:]
+            taken, self._waiting = self._waiting[:BATCH_SIZE_MAX], self._waiting[BATCH_SIZE_MAX:]
             asked = [(question, answer) for question, answer in taken if not answer.done()]
             if not asked:  # all callers have cancelled
                 continue
@@ -92,7 +92,7 @@ class Rounds(Generic[_In, _Out]):
 
 
 def each(questions: Sequence[Callable[[], _Out]]) -> list[_Out | Refused]:
-    """A `work` function for `Rounds` that runs each callable and returns its result or its `Refused`."""
+    """A `work` function for `BatchExecutor` that runs each callable and returns its result or its `Refused`."""
     answers: list[_Out | Refused] = []
     for question in questions:
         try:

@@ -58,7 +58,7 @@ def refusal_of(error: BaseException, place: Path | None = None) -> Refused | Non
 
 
 @contextmanager
-def told(place: Path) -> Iterator[None]:
+def translate_disk_errors(place: Path) -> Iterator[None]:
     """Convert disk errors in the block to `Refused`, naming `place` if the error has no file name."""
     try:
         yield

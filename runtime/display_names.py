@@ -67,7 +67,7 @@ _ALIKE: Final = str.maketrans(
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class KnownName:
     """A locally known id with its name.
 
     `voucher` is the source that vouches for the name, or empty if it is self-declared. `is_own` is true if the user
@@ -81,16 +81,16 @@ class Known:
     at: str = ""
 
 
-class Unresolved(Exception):
+class UnresolvedName(Exception):
     """A name matches no identity, or several. `found` holds the matches, and `near` holds similar names."""
 
-    def __init__(self, found: Sequence[Known] = (), near: Sequence[str] = ()) -> None:
+    def __init__(self, found: Sequence[KnownName] = (), near: Sequence[str] = ()) -> None:
         super().__init__()
         self.found = found
         self.near = near
 
 
-def cleaned(name: str) -> str:
+def sanitise_name(name: str) -> str:
     """Sanitise a name for display on one line, removing invisible and control characters.
 
     Returns an empty string if nothing remains or the name looks like an id.
@@ -108,45 +108,45 @@ def cleaned(name: str) -> str:
     return "" if _reads_as_id(shown) else shown
 
 
-def full_name(one: Known) -> str:
+def full_name(one: KnownName) -> str:
     """Format a name with its institution, if any: `Dr. Ada Miller, West Hospital`."""
-    return ", ".join(part for part in (cleaned(one.name), cleaned(one.at)) if part)
+    return ", ".join(part for part in (sanitise_name(one.name), sanitise_name(one.at)) if part)
 
 
-def likeness(name: str) -> str:
+def visual_skeleton(name: str) -> str:
     """Return a name's visual skeleton, which is equal for names that look alike."""
-    parted = unicodedata.normalize("NFKD", cleaned(name)).casefold().translate(_ALIKE)
+    parted = unicodedata.normalize("NFKD", sanitise_name(name)).casefold().translate(_ALIKE)
     letters = "".join(one for one in parted if one.isalnum())
-    return letters or cleaned(name)
+    return letters or sanitise_name(name)
 
 
-class Names:
+class NameIndex:
     """An index of the locally known ids and names. If an id has several names, the first one added is shown."""
 
-    def __init__(self, known: Iterable[Known] = ()) -> None:
+    def __init__(self, known: Iterable[KnownName] = ()) -> None:
         self._ids: dict[int, list[str]] = {}
-        self._called: dict[bytes, Known] = {}
-        self._alike: dict[str, dict[bytes, Known]] = {}
+        self._called: dict[bytes, KnownName] = {}
+        self._alike: dict[str, dict[bytes, KnownName]] = {}
         for one in known:
             self.add(one)
 
-    def add(self, one: Known) -> None:
+    def add(self, one: KnownName) -> None:
         """Add an id and its name, if any."""
         digits, ids = one.id.hex(), self._ids.setdefault(len(one.id), [])
         place = bisect_left(ids, digits)
         if ids[place : place + 1] != [digits]:
             ids.insert(place, digits)
-        if not cleaned(one.name):
+        if not sanitise_name(one.name):
             return
         self._called.setdefault(one.id, one)
         # Index additional names too, so that an impostor is detected under the name that it claims.
-        self._alike.setdefault(likeness(one.name), {}).setdefault(one.id, one)
+        self._alike.setdefault(visual_skeleton(one.name), {}).setdefault(one.id, one)
 
-    def named(self) -> list[Known]:
+    def named(self) -> list[KnownName]:
         """Return all entries that have a name, sorted by name."""
-        return sorted(self._called.values(), key=lambda one: (cleaned(one.name).casefold(), one.id))
+        return sorted(self._called.values(), key=lambda one: (sanitise_name(one.name).casefold(), one.id))
 
-    def resolve(self, text: str, size: int) -> Known:
+    def resolve(self, text: str, size: int) -> KnownName:
         """Resolve a name or the prefix of an id of `size` bytes.
 
         Raises Unresolved unless exactly one entry matches.
@@ -156,10 +156,10 @@ class Names:
         found = {one.id: one for one in own} if len(own) == 1 else by_name
         found |= {one.id: one for one in self._beginning(text, size)}
         if len(found) != 1:
-            raise Unresolved(list(found.values()), [] if found else self._near(text))
+            raise UnresolvedName(list(found.values()), [] if found else self._near(text))
         return next(iter(found.values()))
 
-    def namesakes(self, one: Known) -> list[Known]:
+    def namesakes(self, one: KnownName) -> list[KnownName]:
         """Return the other entries whose names look the same as this one's."""
         return [other for other in self._namesakes(one.name).values() if other.id != one.id]
 
@@ -185,10 +185,10 @@ class Names:
                 length += 1
         return digits[:length]
 
-    def _namesakes(self, text: str) -> dict[bytes, Known]:
-        return self._alike.get(likeness(text), {}) if cleaned(text) else {}
+    def _namesakes(self, text: str) -> dict[bytes, KnownName]:
+        return self._alike.get(visual_skeleton(text), {}) if sanitise_name(text) else {}
 
-    def _beginning(self, text: str, size: int) -> list[Known]:
+    def _beginning(self, text: str, size: int) -> list[KnownName]:
         digits = text.strip().rstrip("…").lower()
         if len(digits) < TYPED_DIGITS_MIN or not _HEX.fullmatch(digits):
             return []
@@ -197,12 +197,12 @@ class Names:
             if not known.startswith(digits):
                 break
             identifier = bytes.fromhex(known)
-            found.append(self._called.get(identifier, Known(identifier)))
+            found.append(self._called.get(identifier, KnownName(identifier)))
         return found
 
     def _near(self, text: str) -> list[str]:
-        near = difflib.get_close_matches(likeness(text), self._alike, NEAR_MAX)
-        return [cleaned(next(iter(self._alike[one].values())).name) for one in near]
+        near = difflib.get_close_matches(visual_skeleton(text), self._alike, NEAR_MAX)
+        return [sanitise_name(next(iter(self._alike[one].values())).name) for one in near]
 
 
 def may_be_known(text: str, size: int) -> bool:
@@ -210,7 +210,7 @@ def may_be_known(text: str, size: int) -> bool:
     digits = text.strip().rstrip("…").lower()
     if _HEX.fullmatch(digits) and any(one.isdigit() for one in digits):
         return TYPED_DIGITS_MIN <= len(digits) < 2 * size
-    return len(text.strip().encode("utf-8", "replace")) >= TYPED_BYTES_MIN and bool(cleaned(text))
+    return len(text.strip().encode("utf-8", "replace")) >= TYPED_BYTES_MIN and bool(sanitise_name(text))
 
 
 def _reads_as_id(name: str) -> bool:

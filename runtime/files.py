@@ -31,7 +31,7 @@ SECRET_MODE: Final = 0o600
 NAMES_OF_DISKS: Final = frozenset(("lost+found", ".snapshot", ".zfs"))
 """The entries that file systems create in the root of an empty disk."""
 
-Mark: TypeAlias = tuple[int, int, int]
+FileVersion: TypeAlias = tuple[int, int, int]
 """A file's modification time, size and inode, used to detect changes."""
 
 
@@ -83,7 +83,7 @@ def write_atomically(path: Path, raw: bytes, mode: int = 0o644) -> None:
     sync_folder(path.parent)
 
 
-def mark(path: Path) -> Mark:
+def mark(path: Path) -> FileVersion:
     """Return a marker that changes whenever a file, or a folder's list of names, changes. Raises OSError."""
     found = path.stat()
     return found.st_mtime_ns, found.st_size, found.st_ino

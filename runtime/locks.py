@@ -19,7 +19,7 @@ def lock_folder(folder: Path) -> int:
     LevelDB's own lock is not enough: a process loses it on closing *any* descriptor of the lock file, which LevelDB
     does if the same process tries to open a store twice.
     """
-    with disk_errors.told(folder):
+    with disk_errors.translate_disk_errors(folder):
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

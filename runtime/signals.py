@@ -31,7 +31,7 @@ EOF_READ_BYTES: Final = 64
 END_WITHIN_S: Final = 8.0
 """The longest time from SIGTERM to process exit. Docker waits ten seconds."""
 ALARM_AFTER_S: Final = 1.0
-LAST_WORDS_S: Final = 0.3
+FINAL_FLUSH_S: Final = 0.3
 SIGNALS_READ_BYTES: Final = 64
 FRAMES_TOLD: Final = 3
 
@@ -83,9 +83,9 @@ class Deadline:
 
     def _watch(self) -> None:
         signal.alarm(math.ceil(self._within_s + ALARM_AFTER_S))
-        time.sleep(self._within_s - LAST_WORDS_S)
+        time.sleep(self._within_s - FINAL_FLUSH_S)
         _log.warning("node.ended_by_force", after_s=self._within_s, stuck=_stuck())
-        flush_log(LAST_WORDS_S)
+        flush_log(FINAL_FLUSH_S)
         os._exit(self._status)
 
 

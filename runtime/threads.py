@@ -87,7 +87,7 @@ def _threads_of(part: str) -> ThreadPoolExecutor:
     return threads
 
 
-class PartedThreads(ThreadPoolExecutor):
+class ComponentExecutor(ThreadPoolExecutor):
     """An event loop's default executor, which sends each call to its component's pool or else to a shared one."""
 
     def __init__(self) -> None:

@@ -10,6 +10,6 @@ AREAS: Final = frozenset({"custodian", "mempool", "quota", "rpc", "vault"})
 """The error code prefixes that count as transient."""
 
 
-def is_away(refusal: Refused) -> bool:
+def is_transient_error(refusal: Refused) -> bool:
     """Return whether an error is transient."""
     return refusal.code.partition(".")[0] in AREAS

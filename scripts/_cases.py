@@ -119,7 +119,7 @@ def main() -> int:
     done = complete(replay(cases, adapter, progress, options.keep))
     value = report.as_json(done.outcomes)
     if options.speed and done.large_seconds:
-        value["speed"] = speed.beside_a_cluster(done.large_steps / done.large_seconds, progress)
+        value["speed"] = speed.compare_with_cluster(done.large_steps / done.large_seconds, progress)
     if options.json:
         print(json.dumps(value, indent=2, ensure_ascii=False))
     else:

@@ -78,7 +78,7 @@ END: Final = ("<!-- end -->", "# end")
 LINK: Final = re.compile(r"\]\(/([^)]+)\)")
 
 
-class Misplaced(Exception):
+class InvalidMarker(Exception):
     """A marker is unknown, unclosed or missing. The message gives its location."""
 
 
@@ -106,10 +106,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 if not options.check:
                     path.write_text(new, encoding="utf-8")
         for name in sorted(TABLES.keys() - shown):
-            raise Misplaced(
+            raise InvalidMarker(
                 f"no page shows the table {name!r}: add `<!-- written by scripts/docs: {name} -->`"
             )
-    except Misplaced as error:
+    except InvalidMarker as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
     for name in stale:
@@ -137,10 +137,10 @@ def rewritten(text: str, path: Path) -> tuple[str, set[str]]:
         mark = BEGIN.fullmatch(line)
         if mark is not None:
             if open_mark:
-                raise Misplaced(f"{name}:{number}: {open_mark!r} has no end before this line")
+                raise InvalidMarker(f"{name}:{number}: {open_mark!r} has no end before this line")
             open_mark = mark["name"]
             if open_mark not in TABLES:
-                raise Misplaced(f"{name}:{number}: no table {open_mark!r}; there are {', '.join(TABLES)}")
+                raise InvalidMarker(f"{name}:{number}: no table {open_mark!r}; there are {', '.join(TABLES)}")
             shown.add(open_mark)
             between = "\n" if line.startswith("<!--") else ""
             lines += [line, f"{between}{_linked(TABLES[open_mark](), path)}{between}"]
@@ -149,7 +149,7 @@ def rewritten(text: str, path: Path) -> tuple[str, set[str]]:
         if not open_mark:
             lines.append(line)
     if open_mark:
-        raise Misplaced(f"{name}: {open_mark!r} has no end")
+        raise InvalidMarker(f"{name}: {open_mark!r} has no end")
     return "\n".join(lines) + "\n", shown
 
 

@@ -32,7 +32,7 @@ from tests.mutants.operators import lot  # noqa: E402
 
 
 @dataclass(frozen=True, slots=True)
-class Fate:
+class MutantResult:
     """The result for one mutant: the suite that killed it (if any), the failure, and whether the suite hung."""
 
     mutant: Mutant
@@ -60,7 +60,7 @@ def parse() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def told(mutant: Mutant) -> str:
+def describe_mutant(mutant: Mutant) -> str:
     """Describe a mutant's location and change."""
     return f"{mutant.file}:{mutant.line} {mutant.name.removeprefix(mutant.file).strip()}"
 
@@ -70,7 +70,7 @@ def suites_of(mutant: Mutant) -> tuple[Suite, ...]:
     return (tests("named test", mutant.test),) if mutant.test else suites_for(mutant.file)
 
 
-def judge(ground: Ground, mutant: Mutant) -> Fate:
+def judge(ground: Ground, mutant: Mutant) -> MutantResult:
     """Apply a mutant, run suites until one fails, and restore the file."""
     started = time.monotonic()
     whole = ground.read(mutant.file)
@@ -79,13 +79,13 @@ def judge(ground: Ground, mutant: Mutant) -> Fate:
         for suite in suites_of(mutant):
             run = ground.run(suite)
             if run.failed:
-                return Fate(mutant, suite.name, run.killer, run.hung, time.monotonic() - started)
+                return MutantResult(mutant, suite.name, run.killer, run.hung, time.monotonic() - started)
     finally:
         ground.write(mutant.file, whole)
-    return Fate(mutant, "", "", False, time.monotonic() - started)
+    return MutantResult(mutant, "", "", False, time.monotonic() - started)
 
 
-def unharmed(ground: Ground, mutants: list[Mutant]) -> list[str]:
+def baseline_failures(ground: Ground, mutants: list[Mutant]) -> list[str]:
     """Return the failures that the suites have without any mutant."""
     named = sorted({mutant.test for mutant in mutants if mutant.test})
     suites = all_of([suite for mutant in mutants if not mutant.test for suite in suites_of(mutant)])
@@ -93,27 +93,27 @@ def unharmed(ground: Ground, mutants: list[Mutant]) -> list[str]:
     return [f"{run.killer}\n{run.output}" for run in runs if run.failed]
 
 
-def every_fate(mutants: list[Mutant], grounds: list[Ground]) -> list[Fate]:
+def run_mutants(mutants: list[Mutant], grounds: list[Ground]) -> list[MutantResult]:
     """Test the mutants in parallel, one in each copy of the project."""
     free: queue.Queue[Ground] = queue.Queue()
     for ground in grounds:
         free.put(ground)
 
-    def one(mutant: Mutant) -> Fate:
+    def one(mutant: Mutant) -> MutantResult:
         ground = free.get()
         try:
             fate = judge(ground, mutant)
         finally:
             free.put(ground)
         how = f"{fate.suite}{', hung' if fate.hung else ''}: {fate.killer}" if fate.suite else "SURVIVED"
-        print(f"{told(mutant)}\n    {how}", file=sys.stderr, flush=True)
+        print(f"{describe_mutant(mutant)}\n    {how}", file=sys.stderr, flush=True)
         return fate
 
     with ThreadPoolExecutor(len(grounds)) as pool:
         return list(pool.map(one, mutants))
 
 
-def summary(fates: list[Fate], drawn: Drawn, seed: int, seconds: float) -> dict[str, Any]:
+def summary(fates: list[MutantResult], drawn: Drawn, seed: int, seconds: float) -> dict[str, Any]:
     dead = [fate for fate in fates if fate.suite]
     origins = {
         origin: {
@@ -125,7 +125,7 @@ def summary(fates: list[Fate], drawn: Drawn, seed: int, seconds: float) -> dict[
     return {
         "mutants": len(fates),
         "killed": len(dead),
-        "survived": [told(fate.mutant) for fate in fates if not fate.suite],
+        "survived": [describe_mutant(fate.mutant) for fate in fates if not fate.suite],
         "by_origin": origins,
         "by_suite": dict(sorted(Counter(fate.suite for fate in dead).items())),
         "hung": sum(fate.hung for fate in dead),
@@ -147,7 +147,7 @@ def main() -> int:
     drawn = at_random(ROOT, arguments.random, arguments.seed)
     mutants = chosen([*chosen_by_hand, *drawn.mutants], arguments.only)
     if arguments.list:
-        print("\n".join(f"{one.origin}: {told(one)}" for one in mutants))
+        print("\n".join(f"{one.origin}: {describe_mutant(one)}" for one in mutants))
         return 0
     if not mutants:
         print("no fault has such a name", file=sys.stderr)
@@ -155,11 +155,11 @@ def main() -> int:
     with ExitStack() as stack:
         count = max(1, min(arguments.jobs, len(mutants)))
         grounds = [stack.enter_context(Ground()) for _ in range(count)]
-        failed = unharmed(grounds[0], mutants)
+        failed = baseline_failures(grounds[0], mutants)
         if failed:
             print("the suites fail without any fault:\n" + "\n".join(failed), file=sys.stderr)
             return 2
-        fates = every_fate(mutants, grounds)
+        fates = run_mutants(mutants, grounds)
     result = summary(fates, drawn, arguments.seed, time.monotonic() - started)
     if arguments.json:
         print(json.dumps(result, indent=2))

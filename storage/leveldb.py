@@ -24,7 +24,7 @@ from consilium.runtime import disk_errors
 from consilium.runtime.files import names_in, unmounted
 from consilium.runtime.locks import lock_folder
 from consilium.storage import engine, log_tail
-from consilium.storage.gate import Gate, GateClosed
+from consilium.storage.close_guard import CloseGuard, GuardClosed
 from consilium.storage.kv import Write, prefix_end
 
 WRITE_BUFFER_BYTES: Final = 64 * 1024 * 1024
@@ -64,7 +64,7 @@ def _give_back(folder: Path) -> None:
 
 def _prepare(folder: Path, *, create: bool) -> None:
     """Check that the folder holds a store, or create it empty if `create` is set."""
-    with disk_errors.told(folder):
+    with disk_errors.translate_disk_errors(folder):
         found = names_in(folder)
         if create:
             if found:
@@ -83,7 +83,7 @@ def _open(folder: Path, *, create: bool, write_buffer_bytes: int, cache_bytes: i
     except Refused as refusal:
         if refusal.code != "store.corrupt":
             raise
-        with disk_errors.told(folder):
+        with disk_errors.translate_disk_errors(folder):
             if not log_tail.cut(folder):
                 raise
     return _open_as_is(folder, create, write_buffer_bytes, cache_bytes)
@@ -155,7 +155,7 @@ class _LevelReader:
 
     __slots__ = ("_gate", "_handles", "_source", "folder")
 
-    def __init__(self, source: Any, folder: Path, gate: Gate, handles: _Handles) -> None:
+    def __init__(self, source: Any, folder: Path, gate: CloseGuard, handles: _Handles) -> None:
         self._source = source
         self._gate = gate
         self._handles = handles
@@ -166,7 +166,7 @@ class _LevelReader:
         try:
             with self._gate:
                 value: bytes | None = self._source.get(key, verify_checksums=True)
-        except GateClosed:
+        except GuardClosed:
             raise _closed(self.folder) from None
         except engine.Error as error:
             raise _halt(self.folder, "reading", error) from error
@@ -206,7 +206,7 @@ class _LevelReader:
                     yield row
             finally:
                 self._let_go(rows)
-        except GateClosed:
+        except GuardClosed:
             raise _closed(self.folder) from None
         except engine.Error as error:
             raise _halt(self.folder, "reading", error) from error
@@ -217,7 +217,7 @@ class _LevelReader:
             with self._gate:
                 self._handles.pop(id(handle), None)
                 handle.close()
-        except GateClosed:
+        except GuardClosed:
             pass
 
 
@@ -264,7 +264,7 @@ class LevelKV(_LevelReader):
         except Refused:
             os.close(self._folder_lock)
             raise
-        super().__init__(source, folder, Gate(), _Handles())
+        super().__init__(source, folder, CloseGuard(), _Handles())
         self._write_lock = threading.Lock()
         self._failed = ""
         """The error code of the failure that stopped all writes."""
@@ -278,7 +278,7 @@ class LevelKV(_LevelReader):
             try:
                 with self._gate:
                     self._write(writes, sync)
-            except GateClosed:
+            except GuardClosed:
                 raise _closed(self.folder) from None
             except engine.Error as error:
                 halt = _halt(self.folder, "writing", error)
@@ -301,21 +301,21 @@ class LevelKV(_LevelReader):
                 source = self._source.snapshot()
                 self._handles.note(source)
                 return LevelSnapshot(source, self.folder, self._gate, self._handles)
-        except GateClosed:
+        except GuardClosed:
             raise _closed(self.folder) from None
 
     def size_bytes(self, prefix: bytes) -> int:
         try:
             with self._gate:
                 return int(self._source.approximate_size(prefix, prefix_end(prefix) or b"\xff" * 64))
-        except GateClosed:
+        except GuardClosed:
             raise _closed(self.folder) from None
 
     def compact(self, prefix: bytes) -> None:
         try:
             with self._gate:
                 self._source.compact_range(start=prefix, stop=prefix_end(prefix))
-        except GateClosed:
+        except GuardClosed:
             raise _closed(self.folder) from None
 
     def purge(self, prefixes: Sequence[bytes]) -> bool:

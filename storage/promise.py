@@ -45,7 +45,7 @@ VOTES_BYTES_MAX: Final = SLOT_BYTES - _VOTES_HEAD.size - NAMED_MAX * 32 - _CHECK
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class SavedVotes:
     """The last saved votes (None if there are none), and the proposals that they reference by 32-byte name."""
 
     votes: bytes | None
@@ -55,7 +55,7 @@ class Kept:
 class Promises(Protocol):
     """A validator's vote log storage. Every write is durable on return."""
 
-    def load(self) -> Kept:
+    def load(self) -> SavedVotes:
         """Return the last saved entry. Raises Refused `promise.corrupt`."""
         ...
 
@@ -81,8 +81,8 @@ class MemoryPromises:
         self.votes: bytes | None = None
         self.kept: dict[bytes, bytes] = {}
 
-    def load(self) -> Kept:
-        return Kept(self.votes, dict(self.kept))
+    def load(self) -> SavedVotes:
+        return SavedVotes(self.votes, dict(self.kept))
 
     def holds(self, name: bytes) -> bool:
         return name in self.kept
@@ -123,7 +123,7 @@ class PromiseStore:
         self._lock = threading.Lock()
         self._failure: InvariantBroken | None = None
         if create:
-            with disk_errors.told(folder):
+            with disk_errors.translate_disk_errors(folder):
                 _create(folder)
         self._descriptors = _open_files(folder)
         try:
@@ -135,9 +135,9 @@ class PromiseStore:
             raise
         self._proposal_sequence = max((kept[0] for kept in self._proposals if kept is not None), default=0)
 
-    def load(self) -> Kept:
+    def load(self) -> SavedVotes:
         if self._last is None:
-            return Kept(None, {})
+            return SavedVotes(None, {})
         proposals = {}
         for name in self._last.named:
             slot = self._slot_of(name)
@@ -145,7 +145,7 @@ class PromiseStore:
             if raw is None:
                 raise self._corrupt(f"the votes name the proposal {name.hex()[:16]}, which is not whole")
             proposals[name] = raw[2]
-        return Kept(self._last.votes, proposals)
+        return SavedVotes(self._last.votes, proposals)
 
     def holds(self, name: bytes) -> bool:
         return self._slot_of(name) is not None

@@ -52,7 +52,7 @@ class ReleaseNote:
 
 
 @dataclass(frozen=True, slots=True)
-class Untold:
+class PendingRelease:
     """An unattested release: the number of records released under a verdict, and the time of the last."""
 
     key: ReleaseKey
@@ -122,16 +122,16 @@ class ReleaseJournal:
         with self._lock:
             return min(self._untold.values(), default=None)
 
-    def untold(self, limit: int) -> list[Untold]:
+    def untold(self, limit: int) -> list[PendingRelease]:
         """Return up to `limit` unattested releases, oldest first."""
         with self._lock:
             found = []
             for key in list(self._untold)[:limit]:
                 row = self._get(key)
-                found.append(Untold(key, row.epoch, row.records, row.released_ms))
+                found.append(PendingRelease(key, row.epoch, row.records, row.released_ms))
             return found
 
-    def told(self, known: Iterable[Untold]) -> None:
+    def told(self, known: Iterable[PendingRelease]) -> None:
         """Mark releases as attested. This is not synced, because attesting again is idempotent."""
         with self._lock:
             writes = []

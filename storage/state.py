@@ -24,11 +24,11 @@ from consilium.ledger.trie_proof import BUCKET_KEYS_MAX, KEY_TAG, VALUE_TAG, Tri
 from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.cache import GenerationCache
-from consilium.storage.known import EVERYTHING, KnownKeys
+from consilium.storage.dirty_branches import DirtySnapshot
+from consilium.storage.key_filter import EVERYTHING, KeyFilter
 from consilium.storage.kv import KeyValue, KeyValueReader, Write, sought
 from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.trie import Later, Moves, TrieAt, TrieStore, Undo, last_height, read_moves
-from consilium.storage.waiting import Waiting
 
 NODE_CACHE_BYTES: Final = 256 * 1024 * 1024
 """The default trie cache size, which holds all nodes for two million keys."""
@@ -72,7 +72,7 @@ class StateStore:
         self._proof_heights = proof_heights
         self._trie = TrieStore(store, proof_heights, node_cache_bytes, ring)
         self._values = GenerationCache(value_cache_bytes)
-        self._known = KnownKeys()
+        self._known = KeyFilter()
         if self._trie.root is None:  # nothing was here before
             self._known.upto = EVERYTHING
         else:
@@ -190,12 +190,12 @@ class StateStore:
             return self._values_at([key], height, snapshot)[0], proof
 
     @property
-    def waiting(self) -> Waiting:
+    def waiting(self) -> DirtySnapshot:
         """A copy of the trie's unwritten branches. Get it before taking a snapshot of the store."""
         return self._trie.waiting.copy()
 
     def trie_at(
-        self, height: int, snapshot: KeyValueReader, waiting: Waiting, path: bytes | None = None
+        self, height: int, snapshot: KeyValueReader, waiting: DirtySnapshot, path: bytes | None = None
     ) -> TrieAt:
         """Return the trie at a retained height, from a store snapshot and the unwritten branches copied before it.
 

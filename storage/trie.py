@@ -27,9 +27,9 @@ from consilium.ledger.trie_parts import bucket_of
 from consilium.ledger.trie_proof import DEPTH_MAX, VALUE_TAG
 from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
+from consilium.storage.dirty_branches import DirtyBranches, DirtySnapshot
 from consilium.storage.kv import KeyValue, KeyValueReader, Write, sought
 from consilium.storage.node_cache import NodeCache
-from consilium.storage.waiting import Waiting, WaitingBranches
 
 BRANCHES_OF_CACHE: Final = 2
 """Branches use at most 1/BRANCHES_OF_CACHE of the cache, and buckets the rest.
@@ -75,8 +75,8 @@ class TrieStore:
         self.root = schema.root_of(row or b"")
         self._old_buckets: bytes | None = schema.BUCKET
         """The key from which obsolete bucket rows may remain."""
-        self.waiting = WaitingBranches(
-            min(schema.BRANCH_HEIGHTS_MAX, proof_heights), Waiting(height, self._recovered(height))
+        self.waiting = DirtyBranches(
+            min(schema.BRANCH_HEIGHTS_MAX, proof_heights), DirtySnapshot(height, self._recovered(height))
         )
         self._written = height
 
@@ -198,7 +198,12 @@ class TrieAt:
     __slots__ = ("_above", "_forth", "_later", "_snapshot", "_undo", "_waiting")
 
     def __init__(
-        self, height: int, snapshot: KeyValueReader, waiting: Waiting, later: Later, path: bytes | None = None
+        self,
+        height: int,
+        snapshot: KeyValueReader,
+        waiting: DirtySnapshot,
+        later: Later,
+        path: bytes | None = None,
     ) -> None:
         self._snapshot = snapshot
         self._waiting = waiting.branches

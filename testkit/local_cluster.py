@@ -34,7 +34,7 @@ from consilium.config.simulated_clock import CLOCK_FILE, clock_environment, on_l
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.membership.genesis import terms
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.runtime.clock import ForwardClock, stopwatch_s, wall_ms
 from consilium.runtime.net.ports import Reservation
 from consilium.runtime.retry import Retry
@@ -80,7 +80,7 @@ class LocalCluster:
         settings: Mapping[str, Mapping[str, Any]] | None = None,
         program: Callable[[NodeFolder], Sequence[str]] = lambda node: processes.PROGRAM,
         waits_for: Callable[[NodeFolder], bool] = lambda node: True,
-        places: Sequence[Place] | None = None,
+        places: Sequence[NodeEndpoints] | None = None,
         decided: Mapping[str, Any] = terms.NO_CHANGES,
         names: Sequence[str] = (),
         observers: int = 0,

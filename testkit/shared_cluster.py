@@ -75,7 +75,7 @@ class SharedCluster(LocalCluster):
 
         Raises RuntimeError at the end if a node exited unexpectedly, with the end of its log.
         """
-        self._do(self._mend())
+        self._do(self._restore_nodes())
         self._patient = self._do(self.new_patient())
         try:
             yield self
@@ -97,7 +97,7 @@ class SharedCluster(LocalCluster):
     async def _client(self, node: NodeFolder) -> RpcClient:
         return _Client(node.url(), node.token())
 
-    async def _mend(self) -> None:
+    async def _restore_nodes(self) -> None:
         self.heal()
         for index in sorted(self._paused):
             await self.resume(index)

@@ -13,7 +13,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from consilium.appkit.cli import help_pages
-from consilium.appkit.cli.values import read_plainly
+from consilium.appkit.cli.values import use_fast_conversion
 from consilium.ledger.errors import Refused
 
 _F = TypeVar("_F", bound=Callable[..., Any])
@@ -34,7 +34,7 @@ class Command(TyperCommand):
         """Parse the arguments. If several required parameters are missing, name all of them in the error."""
         given = list(args)
         for one in self.get_params(ctx):
-            read_plainly(one)
+            use_fast_conversion(one)
         try:
             return super().parse_args(ctx, args)
         except typer.BadParameter as caught:
@@ -68,7 +68,7 @@ class Group(TyperGroup):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the group's own options."""
         for one in self.get_params(ctx):
-            read_plainly(one)
+            use_fast_conversion(one)
         return super().parse_args(ctx, args)
 
     def format_usage(self, ctx: Any, formatter: Any) -> None:
@@ -90,12 +90,12 @@ class Commands(Group):
     def make_context(self, info_name: str | None, args: list[str], parent: Any = None, **extra: Any) -> Any:
         """Parse the root's own options."""
         self._arguments = tuple(args)
-        with _told(self._arguments):
+        with _reporting_usage_errors(self._arguments):
             return super().make_context(info_name, args, parent, **extra)
 
     def invoke(self, ctx: Any) -> Any:
         """Parse and run a command."""
-        with _told(self._arguments), self._naming(ctx):
+        with _reporting_usage_errors(self._arguments), self._naming(ctx):
             return super().invoke(ctx)
 
     def _naming(self, ctx: Any) -> AbstractContextManager[object]:
@@ -103,7 +103,7 @@ class Commands(Group):
             return nullcontext()
         from consilium.appkit.cli import lazy_imports
 
-        with lazy_imports.quickly():
+        with lazy_imports.fast_imports():
             from consilium.appkit.cli.naming import naming
         return naming(self._arguments, ctx.obj)
 
@@ -117,7 +117,7 @@ PLAIN: Final[Mapping[str, Any]] = {
 
 
 @contextmanager
-def _told(arguments: Sequence[str]) -> Iterator[None]:
+def _reporting_usage_errors(arguments: Sequence[str]) -> Iterator[None]:
     as_json = "--json" in arguments
     try:
         yield
@@ -136,7 +136,7 @@ def _told(arguments: Sequence[str]) -> Iterator[None]:
         raise
 
 
-class Subject(typer.Typer):
+class CommandGroup(typer.Typer):
     """A Typer application that collects the commands of one module."""
 
     lazy_modules: Mapping[str, str] = MappingProxyType({})
@@ -147,14 +147,14 @@ class Subject(typer.Typer):
         return super().command(name, cls=cls, **settings)
 
 
-def group() -> Subject:
+def group() -> CommandGroup:
     """Create a command group that handles errors as `consilium` does, even if a test invokes it directly."""
-    app = Subject(cls=Commands, **PLAIN)
+    app = CommandGroup(cls=Commands, **PLAIN)
     app.callback()(_nothing)  # without a callback, Typer treats a single command as the whole program
     return app
 
 
-def lazy_group(package: str, modules: Mapping[str, Iterable[str]]) -> Subject:
+def lazy_group(package: str, modules: Mapping[str, Iterable[str]]) -> CommandGroup:
     """A group that imports a module of `package` only when one of that module's commands is needed.
 
     `modules` lists the commands of each module's `app`.
@@ -168,13 +168,13 @@ def _nothing() -> None:
     pass
 
 
-def when_asked_for(name: str, help: str, load: Callable[[], typer.Typer]) -> TyperGroup:
+def deferred_group(name: str, help: str, load: Callable[[], typer.Typer]) -> TyperGroup:
     """Create a group whose module is imported on first use, so that other commands start quickly."""
     commands: Any = _Inner(load)  # typer only reads it
     return Group(name=name, help=help, commands=commands, no_args_is_help=True, rich_markup_mode=None)
 
 
-class Loaded(Mapping[str, Any]):
+class LazyCommands(Mapping[str, Any]):
     """A mapping from names to commands that loads each command on first access."""
 
     def __init__(self, names: Iterable[str], load: Callable[[str], Any]) -> None:
@@ -207,7 +207,7 @@ class _Inner(Mapping[str, Any]):
                 return typer.main.get_group(import_module(modules[name]).app).commands[name]
             return here[name]
 
-        return Loaded((*modules, *here), load) if modules else here
+        return LazyCommands((*modules, *here), load) if modules else here
 
     def __getitem__(self, name: str) -> Any:
         return self._commands[name]

@@ -38,10 +38,10 @@ def classes(typed: str) -> list[str]:
 def names(typed: str) -> list[str]:
     """Complete a name from the address book, or an institution's name from the files of the `--node` folder."""
     from consilium.client.address_book import AddressBook, book_path
-    from consilium.runtime.display_names import Names, cleaned
+    from consilium.runtime.display_names import NameIndex, sanitise_name
 
-    own = [cleaned(one.name) for one in Names(AddressBook(book_path()).known()).named()]
-    others = sorted({one for one in map(cleaned, _in_files()) if _HARMLESS.fullmatch(one)} - {*own})
+    own = [sanitise_name(one.name) for one in NameIndex(AddressBook(book_path()).known()).named()]
+    others = sorted({one for one in map(sanitise_name, _in_files()) if _HARMLESS.fullmatch(one)} - {*own})
     found = _beginning((*own, *others), typed)
     return [_SPECIAL.sub(r"\\\g<0>", one) for one in found] if _is_bash() else found
 

@@ -32,7 +32,7 @@ class _Times(NamedTuple):
     clock_ms: int
 
 
-async def counted(session: Session, given: Mapping[str, Any]) -> dict[str, Any]:
+async def resolve_durations(session: Session, given: Mapping[str, Any]) -> dict[str, Any]:
     """Return a command's options with each typed duration converted to a time counted from block time.
 
     Raises:
@@ -45,7 +45,7 @@ async def counted(session: Session, given: Mapping[str, Any]) -> dict[str, Any]:
     return {**given, **{name: times.block_ms + one.duration_ms for name, one in typed.items()}}
 
 
-async def desk_time(session: Session) -> int:
+async def quorum_clock_time(session: Session) -> int:
     """Return the quorum's wall-clock time, for deadlines that people compare with their own clocks.
 
     Raises:

@@ -126,10 +126,10 @@ def usage(command: Any, context: Any) -> str:
             words.append(name if one.required else f"[{name}]")
     if hasattr(command, "commands"):
         words.append("COMMAND …")
-    return _flowed(words, "Usage: ", " " * 7, columns())
+    return _wrap_words(words, "Usage: ", " " * 7, columns())
 
 
-def _flowed(words: Iterable[str], first: str, later: str, width: int, end: str = "") -> str:
+def _wrap_words(words: Iterable[str], first: str, later: str, width: int, end: str = "") -> str:
     """Wrap words into lines without splitting any, and append `end` to each line that continues."""
     lines, line = [], first
     for word in words:
@@ -201,7 +201,7 @@ def _examples(epilog: str, width: int) -> str:
     title, *commands = epilog.split("\n\n")
     if not commands:
         return _prose(epilog, width)
-    shown = (_flowed(_pairs(one.split(" ")), "  ", "    ", width, " \\") for one in commands)
+    shown = (_wrap_words(_pairs(one.split(" ")), "  ", "    ", width, " \\") for one in commands)
     return "\n".join([typer.style(title.rstrip(":"), bold=True), *shown])
 
 

@@ -60,7 +60,7 @@ class Once:
     beside: tuple[str, ...]
 
 
-class _Meanwhile(Exception):
+class _ConcurrentEntry(Exception):
     """Signals that a concurrent command saved an entry with the same idempotency key first."""
 
     def __init__(self, kept: Kept) -> None:
@@ -118,7 +118,7 @@ class Retyped:
                 return Once(done, is_again=True, beside=kept.beside)
             try:
                 done = await outbox.run(perform, lambda raw: Kept(raw, tuple(beside)))
-            except _Meanwhile as other:
+            except _ConcurrentEntry as other:
                 kept = other.kept
             else:
                 await outbox.complete()
@@ -146,7 +146,7 @@ class _EntryFile:
         private_folder(self.path.parent)
         with alone(self.path.parent):  # If two commands run at once, only one of them submits.
             if (other := self.load()) is not None:
-                raise _Meanwhile(other)
+                raise _ConcurrentEntry(other)
             write_over(self.path, msgspec.json.encode(kept), SECRET_MODE)
 
     async def settle(self, kept: Kept, outcome: Outcome) -> None:
@@ -154,13 +154,13 @@ class _EntryFile:
             self.when_told(partial(self.mark_reported, kept))
             return
         with alone(self.path.parent):
-            if _stands(self.path, kept):
+            if _holds_entry(self.path, kept):
                 self.path.unlink()
 
     def mark_reported(self, kept: Kept) -> None:
         """Keep the entry only for commands that have already started, and delete old reported entries."""
         with alone(self.path.parent):
-            if _stands(self.path, kept):
+            if _holds_entry(self.path, kept):
                 self.path.replace(self.path.with_suffix(TOLD))
                 self.path.with_suffix(TOLD).touch()
             for old in self.path.parent.glob(f"*{TOLD}"):
@@ -168,7 +168,7 @@ class _EntryFile:
                     old.unlink()
 
 
-def _stands(path: Path, kept: Kept) -> bool:
+def _holds_entry(path: Path, kept: Kept) -> bool:
     """Return whether the file still holds this entry, and not one that another command has saved since."""
     return path.exists() and _read(path) == kept
 

@@ -19,7 +19,7 @@ from consilium.client.user_files import SECRET_MODE, private_folder, write_new
 
 
 @contextmanager
-def unless_refused(report: Report, about: dict[str, Any]) -> Iterator[list[Path]]:
+def remove_if_rejected(report: Report, about: dict[str, Any]) -> Iterator[list[Path]]:
     """Wrap an operation that registers new keys, and delete their files if the ledger rejects it.
 
     The caller appends each path it writes to the yielded list, folders before their contents. `about` describes the

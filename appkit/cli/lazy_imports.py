@@ -15,7 +15,7 @@ from typing import Any
 
 
 @contextmanager
-def quickly() -> Iterator[None]:
+def fast_imports() -> Iterator[None]:
     """Defer loading CA certificates and suspend garbage collection while a module is imported."""
     was_collecting = gc.isenabled()
     ssl.SSLContext.set_default_verify_paths = _later  # type: ignore[method-assign,assignment]
@@ -30,10 +30,10 @@ def quickly() -> Iterator[None]:
 
 
 def _later(context: ssl.SSLContext) -> None:
-    context.__class__ = _Trusting
+    context.__class__ = _DeferredCaContext
 
 
-class _Trusting(ssl.SSLContext):
+class _DeferredCaContext(ssl.SSLContext):
     """A TLS context that loads the CA certificates before its first connection, then becomes a plain one."""
 
     def wrap_bio(self, *arguments: Any, **settings: Any) -> ssl.SSLObject:

@@ -26,7 +26,7 @@ from consilium.appkit.cli.help_pages import columns, folded
 from consilium.client.address_book import AddressBook, book_path
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.ledger.errors import Refused
-from consilium.runtime.display_names import Known, Names, Unresolved, cleaned, may_be_known
+from consilium.runtime.display_names import KnownName, NameIndex, UnresolvedName, may_be_known, sanitise_name
 
 NODE_OPTION: Final = "--node"
 NODE_VARIABLE: Final = "CONSILIUM_NODE"
@@ -41,27 +41,27 @@ _ANY_ID: Final = re.compile(_EDGE.format("(?:[0-9a-f]{32}|[0-9a-f]{64})"))
 
 
 @runtime_checkable
-class Acquainted(Protocol):
+class NameSource(Protocol):
     """A node that can list the institutions it knows by name."""
 
-    def acquaintances(self) -> Sequence[Known]:
+    def acquaintances(self) -> Sequence[KnownName]:
         """Return the known institutions with the names from their descriptors. May raise `Refused`."""
         ...
 
 
-class Meant(NamedTuple):
+class ResolvedName(NamedTuple):
     """A name or id prefix that the user typed, and the identity it resolved to."""
 
     typed: str
     is_name: bool
-    one: Known
+    one: KnownName
 
 
 class Whole(str):
     """Text whose ids are never abbreviated, for values that are verified or compared digit by digit."""
 
 
-class Naming:
+class NameResolver:
     """The name resolver of one command run. `find` turns the value of `--node` into a node."""
 
     def __init__(
@@ -76,8 +76,8 @@ class Naming:
         self._find = find
         self._book = book
         self._is_short = is_short
-        self._meant: list[Meant] = []
-        self._check: Callable[[Meant], None] = lambda meant: None
+        self._meant: list[ResolvedName] = []
+        self._check: Callable[[ResolvedName], None] = lambda meant: None
         self._shown: dict[bytes, None] = {}
 
     @property
@@ -86,17 +86,17 @@ class Naming:
         return shlex.quote(_node(self._arguments, os.environ) or "DIR|URL")
 
     @cached_property
-    def names(self) -> Names:
+    def names(self) -> NameIndex:
         """The names known to the address book and the node. Raises `Refused` if the node does not exist."""
-        names = Names(self._kept)
+        names = NameIndex(self._kept)
         node = _node(self._arguments, os.environ)
         found = None if node is None or self._find is None else self._find(node)
-        for one in found.acquaintances() if isinstance(found, Acquainted) else ():
+        for one in found.acquaintances() if isinstance(found, NameSource) else ():
             names.add(one)
         return names
 
     @cached_property
-    def _kept(self) -> Sequence[Known]:
+    def _kept(self) -> Sequence[KnownName]:
         return self._book.known() if self._book is not None else ()
 
     def identity(self, text: str) -> bytes:
@@ -108,7 +108,7 @@ class Naming:
         if not may_be_known(text, ID_BYTES):
             raise _bad(text, ID_BYTES, "an id")
         one = self._resolve(self.names, text, ID_BYTES, "an id")
-        meant = Meant(text, not one.id.hex().startswith(_digits(text)), one)
+        meant = ResolvedName(text, not one.id.hex().startswith(_digits(text)), one)
         self._meant.append(meant)
         self._check(meant)
         return one.id
@@ -121,14 +121,16 @@ class Naming:
         """
         if not may_be_known(text, size):
             raise _bad(text, size, what)
-        return self._resolve(Names(Known(one.id) for one in self._kept), text, size, what).id
+        return self._resolve(NameIndex(KnownName(one.id) for one in self._kept), text, size, what).id
 
-    def _resolve(self, names: Names, text: str, size: int, what: str) -> Known:
+    def _resolve(self, names: NameIndex, text: str, size: int, what: str) -> KnownName:
         try:
             return names.resolve(text, size)
-        except Unresolved as nobody:
+        except UnresolvedName as nobody:
             if nobody.found:
-                raise Refused("cli.ambiguous", f"{text[:100]!r}: {_told(names, nobody.found)}") from None
+                raise Refused(
+                    "cli.ambiguous", f"{text[:100]!r}: {_describe_matches(names, nobody.found)}"
+                ) from None
             near = f"; similar names: {', '.join(nobody.near)}" if nobody.near else ""
             raise _bad(text, size, what, near) from None
 
@@ -145,13 +147,13 @@ class Naming:
         for meant in self._meant:
             self._check(meant)
 
-    def _require(self, meant: Meant, note: Callable[[str], None]) -> None:
+    def _require(self, meant: ResolvedName, note: Callable[[str], None]) -> None:
         one, others = meant.one, self.names.namesakes(meant.one)
-        told = f"{cleaned(one.name) or meant.typed.strip()} is {one.id.hex()}"
+        told = f"{sanitise_name(one.name) or meant.typed.strip()} is {one.id.hex()}"
         if one.name:
             told += f", vouched for by {one.voucher or 'nobody'}"
         if others:
-            told += f"; others have the same name: {_told(self.names, others)}"
+            told += f"; others have the same name: {_describe_matches(self.names, others)}"
         if YES_OPTION in self._arguments or not meant.is_name or (one.is_own and not others):
             note(told)
         elif not sys.stdin.isatty():
@@ -168,7 +170,7 @@ class Naming:
             return text
         return (_ANY_ID if is_cell else _ID).sub(self._short, text) if self._is_short else text
 
-    def know(self, found: Iterable[Known]) -> None:
+    def know(self, found: Iterable[KnownName]) -> None:
         """Add names for use in this command's output."""
         for one in found:
             self._acquainted.add(one)
@@ -199,7 +201,7 @@ class Naming:
     def _short(self, found: re.Match[str]) -> str:
         identifier, names = bytes.fromhex(found[0]), self._acquainted
         self._shown[identifier] = None
-        names.add(Known(identifier))
+        names.add(KnownName(identifier))
         return names.called(identifier) or names.short(identifier)
 
     def _named(self, found: re.Match[str]) -> str:
@@ -209,12 +211,12 @@ class Naming:
         return f"{name}, {found[0]}" if name else found[0]
 
     @cached_property
-    def _acquainted(self) -> Names:
+    def _acquainted(self) -> NameIndex:
         """The known names, or none if loading fails: output must not fail because names are unavailable."""
         try:
             return self.names
         except Refused:
-            return Names()
+            return NameIndex()
 
 
 def _digits(text: str) -> str:
@@ -228,29 +230,29 @@ def _bad(text: str, size: int, what: str, near: str = "") -> Refused:
     return Refused("cli.bad_value", f"{text[:100]!r}: {unknown}{what} has {2 * size} hexadecimal digits")
 
 
-def _told(names: Names, found: Sequence[Known]) -> str:
+def _describe_matches(names: NameIndex, found: Sequence[KnownName]) -> str:
     """Describe the matching identities, each with a prefix that the user can type."""
     told = []
     for one in found[:FOUND_MAX]:
-        called = f" ({cleaned(one.name)}, vouched for by {one.voucher or 'nobody'})" if one.name else ""
+        called = f" ({sanitise_name(one.name)}, vouched for by {one.voucher or 'nobody'})" if one.name else ""
         told.append(names.short(one.id) + called)
     return ", ".join(told) + (f", and {len(found) - FOUND_MAX} more" if len(found) > FOUND_MAX else "")
 
 
-_CURRENT: ContextVar[Naming] = ContextVar("naming", default=Naming())  # noqa: B039  it knows nobody, and stays so
+_CURRENT: ContextVar[NameResolver] = ContextVar("naming", default=NameResolver())  # noqa: B039  it knows nobody, and stays so
 
 
-def current() -> Naming:
+def current() -> NameResolver:
     """Return the running command's name resolver. Outside a command, it knows no names and abbreviates nothing."""
     return _CURRENT.get()
 
 
 @contextmanager
-def naming(arguments: Sequence[str], find: Callable[[str], Any] | None) -> Iterator[Naming]:
+def naming(arguments: Sequence[str], find: Callable[[str], Any] | None) -> Iterator[NameResolver]:
     """Install a name resolver for the duration of a command."""
     book = AddressBook(book_path())
     to_people = sys.stdout.isatty() and not {LONG_OPTION, "--json"} & set(arguments)
-    made = Naming(arguments, find, book, is_short=to_people and book.is_kept())
+    made = NameResolver(arguments, find, book, is_short=to_people and book.is_kept())
     token = _CURRENT.set(made)
     try:
         yield made

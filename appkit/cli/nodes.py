@@ -35,7 +35,7 @@ class Node(Protocol):
 
 
 @runtime_checkable
-class Placed(Protocol):
+class LocalNode(Protocol):
     """A node that may have a local folder with its institution's files."""
 
     @property
@@ -55,7 +55,7 @@ def find_node(context: typer.Context, text: str) -> Node:
 
 def folder_of(node: Node) -> Path | None:
     """Return the node's local folder, or None if it has none."""
-    return node.folder if isinstance(node, Placed) else None
+    return node.folder if isinstance(node, LocalNode) else None
 
 
 async def require_known(rpc: RpcClient, identity: bytes) -> None:

@@ -25,7 +25,7 @@ from rich.table import Table
 
 from consilium.appkit.cli import naming
 from consilium.appkit.cli.help_pages import example as example, folded
-from consilium.appkit.cli.tables import Fitted
+from consilium.appkit.cli.tables import FittedTable
 from consilium.appkit.cli.timestamps import dated
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import InvariantBroken, Refused, StoreFailed, sole_error
@@ -280,7 +280,7 @@ def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) 
     """Build a table of plain-text cells with names in place of ids. A table with the `SHEET` columns shows both."""
     called = naming.current()
     named = called.beside if tuple(columns) == SHEET else partial(called.readable, is_cell=True)
-    made = Fitted(title=escape(title))
+    made = FittedTable(title=escape(title))
     for column in columns:
         made.add_column(escape(column))
     for row in rows:

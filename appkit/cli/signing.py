@@ -26,7 +26,7 @@ import typer
 from typer.models import ArgumentInfo
 
 from consilium.appkit.cli import options
-from consilium.appkit.cli.durations import counted
+from consilium.appkit.cli.durations import resolve_durations
 from consilium.appkit.cli.inputs import asking_after, identity_id, open_wallet, wall_ms
 from consilium.appkit.cli.nodes import FindNode, Node, find_node
 from consilium.appkit.cli.output import Answer, Report, reporting
@@ -93,7 +93,7 @@ def onlooker(
     return nobody(node) if wallet_file is None else Signer(open_wallet(wallet_file, passphrase_file))
 
 
-LOOKERS: Final = (nobody, onlooker)
+READ_ONLY_SIGNERS: Final = (nobody, onlooker)
 """The signer functions of commands that do not change the ledger."""
 
 
@@ -122,11 +122,11 @@ def signed(
 
     def decorate(act: Callable[Concatenate[Session, _P], Awaitable[Answer]]) -> Callable[..., None]:
         perform: Callable[..., Awaitable[Answer]] = act
-        own, signers = _behind_the_first(act), _behind_the_first(by)
+        own, signers = _parameters_after_first(act), _parameters_after_first(by)
 
         @wraps(act)
         def command(context: typer.Context, node: str, as_json: bool, **given: Any) -> None:
-            with reporting(as_json, is_look_up=by in LOOKERS) as report:
+            with reporting(as_json, is_look_up=by in READ_ONLY_SIGNERS) as report:
                 chosen = find_node(context, node)
                 given |= {"report": report, "chosen": chosen, "find": context.obj}
                 with asking_after(partial(_reach, chosen)):
@@ -145,12 +145,12 @@ def signed(
                             sender=signer.speaks_for,
                             certified=True,
                         )
-                        return await perform(session, **await counted(session, values))
+                        return await perform(session, **await resolve_durations(session, values))
 
                 report.answer(complete(run()))
 
         command.__annotations__ = {}  # typer must read the evaluated annotations of the signature
-        command.__signature__ = _signature(own, signers, by not in LOOKERS)  # type: ignore[attr-defined]
+        command.__signature__ = _signature(own, signers, by not in READ_ONLY_SIGNERS)  # type: ignore[attr-defined]
         return command
 
     return decorate
@@ -170,7 +170,7 @@ def _reach(node: Node) -> None:
     asyncio.run(ask())
 
 
-def _behind_the_first(function: Callable[..., Any]) -> list[Parameter]:
+def _parameters_after_first(function: Callable[..., Any]) -> list[Parameter]:
     return list(signature(function, eval_str=True).parameters.values())[1:]
 
 
@@ -210,12 +210,12 @@ def _signature(own: Sequence[Parameter], signers: Sequence[Parameter], is_signed
     first = [_option("context", typer.Context), _option("node", options.Node)]
     between = [one for _, one in sorted(placed.values(), key=lambda pair: pair[0])]
     last = [_option("as_json", options.Json, default=False), _option("long", options.Long, default=False)]
-    if is_signed and any(_names_somebody(one) for parameter in own for one in _options(parameter)):
+    if is_signed and any(_takes_identity(one) for parameter in own for one in _options(parameter)):
         last.insert(0, _option("yes", options.Yes, default=False))
     return Signature([_typed(one) for one in (*first, *between, *last)])
 
 
-def _names_somebody(parameter: Parameter) -> bool:
+def _takes_identity(parameter: Parameter) -> bool:
     """Return whether the parameter takes an identity, which the user may give by name."""
     marks = getattr(parameter.annotation, "__metadata__", ())
     return any(getattr(one, "parser", None) is identity_id for one in marks)

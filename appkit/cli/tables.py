@@ -24,14 +24,14 @@ from rich.text import Text
 
 from consilium.appkit.cli.help_pages import wrapped
 
-BESIDE: Final = 2
+COLUMN_GAP: Final = 2
 """The gap between two columns."""
 INDENT: Final = "  "
 VALUE: Final = "value"
 """The second column's title in a table of field names and values."""
 
 
-class Fitted(Table):
+class FittedTable(Table):
     """A table of text cells that adapts to the terminal's width."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
@@ -102,7 +102,7 @@ def _has_room(row: Sequence[str], widths: Sequence[int]) -> bool:
 def _line(row: Sequence[str], widths: Sequence[int]) -> str:
     """Format a row that needs no wrapping exactly as rich would."""
     cells = (cell + " " * (width - cell_len(cell)) for cell, width in zip(row, widths, strict=True))
-    return (" " * BESIDE).join(cells)
+    return (" " * COLUMN_GAP).join(cells)
 
 
 def _plain(cell: RenderableType) -> str:
@@ -118,7 +118,7 @@ def _longest_line(text: str) -> int:
 
 
 def _width(columns: Sequence[int]) -> int:
-    return sum(columns) + BESIDE * (len(columns) - 1)
+    return sum(columns) + COLUMN_GAP * (len(columns) - 1)
 
 
 def _shared(needs: Sequence[int], wishes: Sequence[int], spare: int) -> list[int]:

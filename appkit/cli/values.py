@@ -14,7 +14,7 @@ from typing import Any, Final, get_args, get_origin
 _NOT_PLAIN: Final = object()
 
 
-def read_plainly(parameter: Any) -> None:
+def use_fast_conversion(parameter: Any) -> None:
     """Make a parameter convert simple values without pydantic, if this version of Typer uses pydantic."""
     if getattr(parameter, "_runtime_param", _NOT_PLAIN) is None:
         parameter._runtime_param = _Plain()

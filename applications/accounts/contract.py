@@ -534,12 +534,12 @@ def _hold(body: Hold, context: OperationContext) -> None:
         _require_receiver(body.to, context)
         if body.fact is not None:
             waits = Pledged(body.to, body.amount, body.fact, body.until_ms)
-            _promise(context, body.currency, waits, context.sender)
+            _attest_pledge(context, body.currency, waits, context.sender)
     held = Held(
         body.currency, body.source, body.amount, body.rule, body.to, body.key, body.fact, body.until_ms, []
     )
     _book(context, body.currency, (Change(body.source, -body.amount, body.to),), body.hold, body.amount)
-    _keep(context, body.hold, held)
+    _store_hold(context, body.hold, held)
 
 
 def _take(body: Take, context: OperationContext) -> None:
@@ -552,19 +552,19 @@ def _take(body: Take, context: OperationContext) -> None:
         raise MORE_THAN_HELD(f"{there} minor units are left{more}")
     to = _receiver(body, held, context)
     _require_receiver(to, context)
-    _lessen(context, body.hold, held, Change(to, body.amount, held.source, body.proof))
+    _pay_from_hold(context, body.hold, held, Change(to, body.amount, held.source, body.proof))
     _prove(context, held.currency, to, body.amount, body.proof)
 
 
 def _release(body: Release, context: OperationContext) -> None:
     held = _held(body.hold, context)
-    is_receiver = held.to is not None and _speaks_for(held.to, context)
+    is_receiver = held.to is not None and _is_owner(held.to, context)
     if not is_receiver and context.time_ms < held.until_ms:
         raise HOLD_STANDS(f"until {held.until_ms} ms")
     if held.to is not None and held.fact is not None:
         waited = Pledged(held.to, held.amount, held.fact, held.until_ms)
-        _unpromise(context, held.currency, waited, _owner(held.source, context))
-    _lessen(context, body.hold, held, Change(held.source, held.amount, held.to, back=True))
+        _withdraw_attestation(context, held.currency, waited, _owner(held.source, context))
+    _pay_from_hold(context, body.hold, held, Change(held.source, held.amount, held.to, back=True))
 
 
 def _pledge(body: Pledge, context: OperationContext) -> None:
@@ -589,23 +589,23 @@ def _pledge(body: Pledge, context: OperationContext) -> None:
     if body.amount > there:
         raise MORE_THAN_HELD(f"{there} minor units are free")
     receiver = _owner(body.to, context)
-    if not PLEDGED.stands(context.state, context.time_ms, receiver, _promise_of(held.currency, pledged)):
+    if not PLEDGED.stands(context.state, context.time_ms, receiver, _pledge_subject(held.currency, pledged)):
         # otherwise another pledge has already made this attestation
-        _promise(context, held.currency, pledged, receiver)
-    _keep(context, body.hold, msgspec.structs.replace(held, pledges=[*others, pledged]), pledged)
+        _attest_pledge(context, held.currency, pledged, receiver)
+    _store_hold(context, body.hold, msgspec.structs.replace(held, pledges=[*others, pledged]), pledged)
 
 
 def _collect(body: Collect, context: OperationContext) -> None:
     pledged, held = _pledged(body.hold, body.subject, context)
     _require_receiver(pledged.to, context)
     _use_up(pledged.fact, context)
-    _lessen(context, body.hold, held, Change(pledged.to, pledged.amount, held.source), pledged)
+    _pay_from_hold(context, body.hold, held, Change(pledged.to, pledged.amount, held.source), pledged)
 
 
 def _waive(body: Waive, context: OperationContext) -> None:
     pledged, held = _pledged(body.hold, body.subject, context)
-    _unpromise(context, held.currency, pledged, context.sender)
-    _keep(context, body.hold, held, pledged)
+    _withdraw_attestation(context, held.currency, pledged, context.sender)
+    _store_hold(context, body.hold, held, pledged)
 
 
 def _bind(body: Bind, context: OperationContext) -> None:
@@ -648,7 +648,7 @@ def _grant(body: Grant, context: OperationContext) -> None:
     held = Held(body.currency, body.programme, body.amount, "key", None, body.key, None, last_ms, [])
     gone = Change(body.programme, -body.amount, None)
     _book(context, body.currency, (gone,), body.voucher, body.amount)
-    _keep(context, body.voucher, held)
+    _store_hold(context, body.voucher, held)
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
@@ -688,22 +688,22 @@ def _begin(context: OperationContext, programme: bytes, name: str, until_ms: int
     PROGRAMMES.put(context.state, Programme(context.sender, name, until_ms), programme)
 
 
-def _promise(context: OperationContext, currency: bytes, one: Pledged, maker: bytes) -> None:
+def _attest_pledge(context: OperationContext, currency: bytes, one: Pledged, maker: bytes) -> None:
     """Attest for other applications that the money is reserved, if the receiver is the maker of the awaited
     attestation.
     """
     if one.fact.maker == _owner(one.to, context):
-        PLEDGED.make(context, _promise_of(currency, one), one.until_ms, PLEDGED_ALREADY, maker=maker)
+        PLEDGED.make(context, _pledge_subject(currency, one), one.until_ms, PLEDGED_ALREADY, maker=maker)
 
 
-def _unpromise(context: OperationContext, currency: bytes, one: Pledged, maker: bytes) -> None:
+def _withdraw_attestation(context: OperationContext, currency: bytes, one: Pledged, maker: bytes) -> None:
     """Withdraw the unused attestation that the money is reserved, because the receiver has given the money back."""
-    subject = _promise_of(currency, one)
+    subject = _pledge_subject(currency, one)
     if PLEDGED.stands(context.state, context.time_ms, maker, subject):
         PLEDGED.use_up(context, maker, subject, NOT_PLEDGED)
 
 
-def _promise_of(currency: bytes, one: Pledged) -> bytes:
+def _pledge_subject(currency: bytes, one: Pledged) -> bytes:
     return pledge(currency, one.to, one.amount, one.fact.name, one.fact.subject, one.until_ms)
 
 
@@ -712,7 +712,7 @@ def _pledged(hold: bytes, subject: bytes, context: OperationContext) -> tuple[Pl
     held = _held(hold, context)
     pledges = waiting(held, context.time_ms)
     found = next((one for one in pledges if one.fact.subject == subject), None)
-    if found is None or not _speaks_for(found.to, context):
+    if found is None or not _is_owner(found.to, context):
         raise NOT_PLEDGED(subject.hex())
     others = [one for one in pledges if one != found]
     return found, msgspec.structs.replace(held, pledges=others)
@@ -731,7 +731,7 @@ def _receiver(body: Take, held: Held, context: OperationContext) -> bytes:
         _require_place(held, context.sender, context)
         return context.sender
     decides = held.source if held.rule == "payer" else held.to
-    if held.to is None or decides is None or not _speaks_for(decides, context):
+    if held.to is None or decides is None or not _is_owner(decides, context):
         raise NOT_YOURS_TO_TAKE(f"only the {'payer' if held.rule == 'payer' else 'receiver'} is")
     if held.fact is not None:
         if body.amount != held.amount:
@@ -748,15 +748,15 @@ def _use_up(fact: Awaited, context: OperationContext) -> None:
     FactKind(fact.name).use_up(context, fact.maker, subject, UNSEEN)
 
 
-def _lessen(
+def _pay_from_hold(
     context: OperationContext, hold: bytes, held: Held, change: Change, pledged: Pledged | None = None
 ) -> None:
     """Move money from a hold to an account, and delete the hold if it is then empty."""
     _book(context, held.currency, (change,), hold, -change.amount)
-    _keep(context, hold, msgspec.structs.replace(held, amount=held.amount - change.amount), pledged)
+    _store_hold(context, hold, msgspec.structs.replace(held, amount=held.amount - change.amount), pledged)
 
 
-def _keep(context: OperationContext, hold: bytes, held: Held, pledged: Pledged | None = None) -> None:
+def _store_hold(context: OperationContext, hold: bytes, held: Held, pledged: Pledged | None = None) -> None:
     """Store or delete a hold, and emit an event that is indexed by its parties and the awaited subject.
 
     `pledged` is the pledge that has just started or ended, if any.
@@ -787,7 +787,7 @@ def _book(
             raise UNKNOWN_CURRENCY(currency.hex())
         if one.holder == issued.issuer:
             entry, before = issued.entries, issued.out
-            after = _put_out(context, currency, issued, -one.amount)
+            after = _change_circulation(context, currency, issued, -one.amount)
         else:
             account = ACCOUNTS.get(context.state, currency, one.holder) or Account(0, 0)
             entry, before, after = account.entries, account.balance, account.balance + one.amount
@@ -799,7 +799,7 @@ def _book(
         BOOKED.emit(context, list(told), booked)
 
 
-def _put_out(context: OperationContext, currency: bytes, issued: Issued, amount: int) -> int:
+def _change_circulation(context: OperationContext, currency: bytes, issued: Issued, amount: int) -> int:
     """Change the amount in circulation by `amount`, and return the new total."""
     out = issued.out + amount
     if amount > 0:
@@ -832,7 +832,7 @@ def _owner(holder: bytes, context: OperationContext) -> bytes:
     return holder if programme is None else programme.owner
 
 
-def _speaks_for(holder: bytes, context: OperationContext) -> bool:
+def _is_owner(holder: bytes, context: OperationContext) -> bool:
     return context.sender == _owner(holder, context)
 
 
@@ -841,7 +841,7 @@ def _require_holder(holder: bytes, context: OperationContext) -> bytes | None:
 
     For an ended programme, return its institution, which is the only permitted receiver. Otherwise return None.
     """
-    if not _speaks_for(holder, context):
+    if not _is_owner(holder, context):
         raise NOT_THE_HOLDER(holder.hex())
     _require_institution(context.sender, context)
     programme = PROGRAMMES.get(context.state, holder)

@@ -28,7 +28,7 @@ from consilium.applications.claims import contract
 from consilium.applications.claims.contract import CLAIMS, COVERAGES, LINES, PAYMENTS, SETTLED, Claim
 from consilium.applications.claims.errors import NOT_SIGNED, UNKNOWN_CARD
 from consilium.applications.claims.model import private_data
-from consilium.applications.claims.model.cards import Card, Shown, View
+from consilium.applications.claims.model.cards import Card, PresentedCard, ProviderView
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import (
     AppealText,
@@ -122,10 +122,10 @@ async def cover(
     place, sealed_text = shown.place(version), private_data.seal(shown.text_key, text)
     body = contract.Cover(place, shown.reading_key(version).public, letter_digest(sealed_text))
     left = [(contract.COVERAGE_LETTER, session.identity + place, sealed_text)]
-    return await _sent(session, [operation("claims.cover", body)], left, keep=keep)
+    return await _submit_with_private_data(session, [operation("claims.cover", body)], left, keep=keep)
 
 
-async def coverage(session: Session, shown: Shown, known: int = 0) -> tuple[int, CoverText] | None:
+async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tuple[int, CoverText] | None:
     """Fetch the latest version of a coverage.
 
     Args:
@@ -154,19 +154,19 @@ async def coverage(session: Session, shown: Shown, known: int = 0) -> tuple[int,
     return found, private_data.unseal(shown.text_key, letter, CoverText)
 
 
-async def payer_of(session: Session, look: bytes) -> Shown:
+async def payer_of(session: Session, look: bytes) -> PresentedCard:
     """Find the payer of a presented member card, whose code does not name it. Raises Refused `claims.unknown_card`."""
     payers = await institutions_of(session.rpc)
-    first = Shown(bytes(ID_BYTES), look).place(0)
+    first = PresentedCard(bytes(ID_BYTES), look).place(0)
     raw = await session.rpc.states([COVERAGES.key(one, first) for one in payers])
     opened = [(COVERAGES.decode(one).since_ms, who) for one, who in zip(raw, payers, strict=True) if one]
     if not opened:
         raise UNKNOWN_CARD("no institution in this network has issued it")
     # Any institution that has seen the code could write a coverage under the same name, but only after the payer.
-    return Shown(min(opened)[1], look)
+    return PresentedCard(min(opened)[1], look)
 
 
-async def view_of(session: Session, card: Card, provider: bytes) -> View:
+async def view_of(session: Session, card: Card, provider: bytes) -> ProviderView:
     """Derive a provider's view of a member card, as the payer or patient.
 
     Raises Refused `claims.not_an_institution`.
@@ -212,7 +212,7 @@ async def is_confirmed(session: Session, evidence: contract.Evidence) -> bool:
 
 async def confirm(session: Session, handed: Slip, keep: Keep | None = None) -> Committed:
     """Submit a patient's service confirmation, as the provider that it names. It can support one claim."""
-    return await _sent(session, [operation("claims.confirm", handed.body)], keep=keep)
+    return await _submit_with_private_data(session, [operation("claims.confirm", handed.body)], keep=keep)
 
 
 # --- claims ---------------------------------------------------------------------------------------------------------
@@ -220,7 +220,7 @@ async def confirm(session: Session, handed: Slip, keep: Keep | None = None) -> C
 
 async def submit(
     session: Session,
-    view: View,
+    view: ProviderView,
     text: BillText,
     *,
     number: int,
@@ -275,13 +275,15 @@ async def submit(
     asked += [SETTLED.key(claim), *(LINES.key(session.identity, line) for line in lines)]
     acts = [*before, operation("claims.submit", body)]
     made = {} if is_seen or evidence is None else _made(session, evidence)
-    await _sent(session, acts, [(contract.CLAIM_LETTER, claim, letter)], asked, made, keep=keep)
+    await _submit_with_private_data(
+        session, acts, [(contract.CLAIM_LETTER, claim, letter)], asked, made, keep=keep
+    )
     return claim
 
 
 async def answer(
     session: Session,
-    view: View,
+    view: ProviderView,
     claim: bytes,
     reply: SignedReply,
     outcome: contract.Outcome | None = None,
@@ -300,23 +302,27 @@ async def answer(
     letter = private_data.seal(view.claim_text_key(claim), reply)
     body = contract.Answer(claim, outcome or reply.reply.outcome, letter_digest(letter), list(units))
     left = [(contract.REPLY_LETTER, claim, letter)]
-    return await _sent(session, [operation("claims.answer", body)], left, [CLAIMS.key(claim)], keep=keep)
+    return await _submit_with_private_data(
+        session, [operation("claims.answer", body)], left, [CLAIMS.key(claim)], keep=keep
+    )
 
 
 async def appeal(
-    session: Session, view: View, claim: bytes, reason: str, keep: Keep | None = None
+    session: Session, view: ProviderView, claim: bytes, reason: str, keep: Keep | None = None
 ) -> Committed:
     """Appeal against the payer's decision on a claim, as the provider."""
     letter = private_data.seal(view.claim_text_key(claim), AppealText(reason))
     body = contract.Appeal(claim, letter_digest(letter))
-    return await _sent(
+    return await _submit_with_private_data(
         session, [operation("claims.appeal", body)], [(contract.APPEAL_LETTER, claim, letter)], keep=keep
     )
 
 
 async def void(session: Session, claim: bytes, keep: Keep | None = None) -> Committed:
     """Void a claim that was submitted in error, as the provider."""
-    return await _sent(session, [operation("claims.void", contract.Void(claim))], keep=keep)
+    return await _submit_with_private_data(
+        session, [operation("claims.void", contract.Void(claim))], keep=keep
+    )
 
 
 async def pay(
@@ -343,12 +349,14 @@ async def pay(
     asked = [CLAIMS.key(entry.claim) for entry in entries]
     left = [(contract.PAYMENT_LETTER, payment, letter)]
     moved = {} if money is None else _moved(session, payment, provider, money)
-    return await _sent(session, [operation("claims.pay", body)], left, asked, moved, keep=keep)
+    return await _submit_with_private_data(
+        session, [operation("claims.pay", body)], left, asked, moved, keep=keep
+    )
 
 
 async def clear(session: Session, claims: Sequence[bytes]) -> Committed:
     """Remove claims and payments whose retention period has ended. Each claim leaves a short settlement record."""
-    return await _sent(session, [operation("claims.clear", contract.Clear(list(claims)))])
+    return await _submit_with_private_data(session, [operation("claims.clear", contract.Clear(list(claims)))])
 
 
 async def finish(session: Session, unfinished: Unfinished, keep: Keep | None = None) -> Committed:
@@ -381,19 +389,19 @@ async def billed_before(session: Session, claim: bytes, state: Claim) -> list[by
     return list(dict.fromkeys(one for some in lists if claim in some for one in some[: some.index(claim)]))
 
 
-async def bill_of(session: Session, view: View, claim: bytes) -> BillText:
+async def bill_of(session: Session, view: ProviderView, claim: bytes) -> BillText:
     """Fetch and decrypt a claim, as its provider or patient. Raises Refused `letters.*`, `claims.unreadable`."""
     letter = await letters.fetch(session, (), contract.CLAIM_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter[private_data.HINT_BYTES :], BillText)
 
 
-async def reply_of(session: Session, view: View, claim: bytes) -> SignedReply:
+async def reply_of(session: Session, view: ProviderView, claim: bytes) -> SignedReply:
     """Fetch and decrypt the payer's response to a claim. Raises the same errors as `bill_of`."""
     letter = await letters.fetch(session, (), contract.REPLY_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter, SignedReply)
 
 
-async def appeal_of(session: Session, view: View, claim: bytes) -> AppealText:
+async def appeal_of(session: Session, view: ProviderView, claim: bytes) -> AppealText:
     """Fetch and decrypt the provider's grounds for appeal. Raises the same errors as `bill_of`."""
     letter = await letters.fetch(session, (), contract.APPEAL_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter, AppealText)
@@ -450,7 +458,7 @@ def _made(session: Session, evidence: contract.Evidence) -> dict[bytes, bytes]:
     return {key: codec.encode(Fact(codec.UINT_MAX))}
 
 
-async def _sent(
+async def _submit_with_private_data(
     session: Session,
     operations: Sequence[Operation],
     left: Iterable[Letter] = (),

@@ -466,7 +466,7 @@ def units_left(claim: Claim) -> list[int]:
     return [max(granted - used, 0) for granted, used in zip(claim.granted, claim.used, strict=True)]
 
 
-def stands(claim: Claim) -> bool:
+def is_active(claim: Claim) -> bool:
     """Return whether a claim is active, so that it still reserves its lines and authorised units."""
     return claim.state in _STANDS or claim.appealed is not None
 
@@ -561,7 +561,7 @@ def _answer(body: Answer, context: OperationContext) -> None:
             after = msgspec.structs.replace(
                 after, state=outcome, owed=owed, granted=granted, used=used, appealed=None
             )
-    if not stands(after):
+    if not is_active(after):
         _give_units_back(claim, context)
     _put(body.claim, after, context)
 
@@ -576,9 +576,9 @@ def _appeal(body: Appeal, context: OperationContext) -> None:
         if billed is None or body.claim not in billed.claims:
             raise BILLED("another claim for one of its services was submitted after this claim was denied")
         later = billed.claims[billed.claims.index(body.claim) + 1 :]
-        if any(_still_stands(one, context) for one in later):
+        if any(_is_still_active(one, context) for one in later):
             raise LATER_STANDS()
-    if not stands(claim):
+    if not is_active(claim):
         _take_units(claim, context)
     appealed = context.time_ms + ANSWER_MS[claim.use]
     _put(body.claim, msgspec.structs.replace(claim, appeal=body.text, appealed=appealed), context)
@@ -643,7 +643,7 @@ def _end(
 ) -> None:
     if claim.state in _ENDED:
         raise REPLACED(claim.state)
-    if stands(claim):
+    if is_active(claim):
         _give_units_back(claim, context)
     if state == "voided" and claim.evidence is not None:
         FREED.make(context, claim.evidence, context.time_ms + CONFIRMED_MS, UNCONFIRMED)
@@ -657,7 +657,7 @@ def _bill(line: bytes, body: Submit, context: OperationContext) -> None:
     billed = LINES.get(context.state, context.sender, line)
     known = [] if billed is None else billed.claims
     replaced = None if body.corrects is None else body.corrects.claim
-    standing = [one for one in known if one == replaced or _still_stands(one, context)]
+    standing = [one for one in known if one == replaced or _is_still_active(one, context)]
     place = standing.index(replaced) if replaced in standing else len(standing)
     if any(_payer_of(one, context) == body.payer for one in standing if one != replaced):
         raise BILLED()
@@ -671,11 +671,11 @@ def _bill(line: bytes, body: Submit, context: OperationContext) -> None:
     LINES.put(context.state, Billed(now), context.sender, line)
 
 
-def _still_stands(identifier: bytes, context: OperationContext) -> bool:
+def _is_still_active(identifier: bytes, context: OperationContext) -> bool:
     context.charge(LINE_WEIGHT // 2)
     claim = CLAIMS.get(context.state, identifier)
     if claim is not None:
-        return stands(claim)
+        return is_active(claim)
     settled = SETTLED.get(context.state, identifier)
     return settled is not None and settled.state in _STANDS
 

@@ -12,12 +12,12 @@ from nacl.utils import random
 
 from consilium.appkit import PATIENT, Stage, Teller, demo_actors
 from consilium.applications.claims.cli import parsers
-from consilium.applications.claims.cli.context import Office, opened_with
+from consilium.applications.claims.cli.context import ClaimsContext, opened_with
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Bill
 from consilium.applications.claims.model.totals import in_words
-from consilium.applications.claims.store import Book, KnownClaim
+from consilium.applications.claims.store import ClaimsDatabase, KnownClaim
 from consilium.applications.claims.workflows import patient_claims
 from consilium.client import Session, published_documents as documents
 from consilium.ledger.api import Refused
@@ -32,7 +32,7 @@ BILLED: Final = "150 USD"
 async def tell(stage: Stage) -> None:
     """Run the demo. Each step is printed after it has happened."""
     teller = stage.teller
-    async with demo_actors.temporary_stores(Book, WEST) as books:
+    async with demo_actors.temporary_stores(ClaimsDatabase, WEST) as books:
         clinic, north, south = (Party(*pair) for pair in zip(stage.sessions[:WEST], books, strict=True))
         person, today = random(16), datetime.fromtimestamp(stage.sessions[0].clock_ms / 1000, UTC).date()
 
@@ -60,7 +60,9 @@ async def tell(stage: Stage) -> None:
         await stage.refused(_send(clinic, await _bill(clinic, cards[1], today)), "claims")
         teller.tell("It attaches the first insurer's response and bills the remainder:")
         known = await (await clinic.office()).billing.take(cards[1].shown)
-        await _settle(teller, clinic, south, await _send(clinic, parsers.onwards(first, known, today)))
+        await _settle(
+            teller, clinic, south, await _send(clinic, parsers.next_payer_claim(first, known, today))
+        )
 
         teller.heading("The patient reads her claims")
         teller.tell(
@@ -75,9 +77,9 @@ class Party(NamedTuple):
     """An institution's session and its local claims database."""
 
     session: Session
-    book: Book
+    book: ClaimsDatabase
 
-    async def office(self) -> Office:
+    async def office(self) -> ClaimsContext:
         """Synchronise the database with the ledger and return the institution's context."""
         return await opened_with(self.session, self.book)
 
@@ -96,7 +98,7 @@ async def _bill(clinic: Party, card: Card, today: date) -> Bill:
     desk = (await clinic.office()).billing
     known = await desk.take(card.shown)
     plan = await desk.plans.on(known.text.plan, today)
-    service = parsers.Service(SERVICE, Decimal(1), today, BILLED)
+    service = parsers.TypedService(SERVICE, Decimal(1), today, BILLED)
     return parsers.claim(clinic.session.identity, known, plan, service, today=today)
 
 
@@ -129,7 +131,7 @@ async def _read(stage: Stage, card: Card, payer: str) -> None:
     for one in found:
         if one.bill is None or one.reply is None:
             raise Refused("demo.failed", "the claim's private data is not available")
-        said = explanations.told(
+        said = explanations.explain_claim(
             one.bill.bill,
             one.state,
             one.reply.reply,

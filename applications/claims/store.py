@@ -24,7 +24,7 @@ from consilium.appkit import execute_all, open_book
 from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.errors import ANOTHERS_BOOK, BOOK_UNUSABLE
-from consilium.applications.claims.model.cards import Card, View
+from consilium.applications.claims.model.cards import Card, ProviderView
 from consilium.applications.claims.model.documents import Bill, Names
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
@@ -57,7 +57,7 @@ class KnownCover(NamedTuple):
     """The latest known version of a coverage. `card` is set only if this institution is the payer."""
 
     card: Card | None
-    view: View
+    view: ProviderView
     version: int
     text: CoverText
 
@@ -80,7 +80,7 @@ class KnownClaim(NamedTuple):
         return f"{type(self).__name__}({self.id.hex()})"
 
 
-class About(NamedTuple):
+class RelatedRecords(NamedTuple):
     """The stored data that relates to a claim before it is submitted.
 
     `before` holds claims with the same name or number, and `covers` the coverages that match its reference.
@@ -92,7 +92,7 @@ class About(NamedTuple):
     linked: frozenset[bytes]
 
 
-class Waiting(NamedTuple):
+class PendingEntry(NamedTuple):
     """An outbox entry whose outcome is unknown, with the id of its coverage, claim or payment."""
 
     thing: bytes
@@ -109,7 +109,7 @@ class KnownPayment(NamedTuple):
     claims: tuple[bytes, ...]
 
 
-class Moved(NamedTuple):
+class ImportedHistory(NamedTuple):
     """A patient's history that was imported from a previous payer, and the time at which that payer exported it."""
 
     look: bytes
@@ -160,7 +160,7 @@ _SEEN: Final = (
 _THINGS: Final = ("claims", "payments")
 
 
-class Book:
+class ClaimsDatabase:
     """An open claims database.
 
     All methods raise Refused `claims.book_unusable`, and `codec.newer_version` if a newer release wrote the file.
@@ -174,7 +174,7 @@ class Book:
         self._later: list[Write] = []
         self._written: asyncio.Future[None] | None = None
 
-    async def __aenter__(self) -> Book:
+    async def __aenter__(self) -> ClaimsDatabase:
         """Open the database, creating it with owner-only permissions if it does not exist."""
         self._file = await self._run(self._open)
         return self
@@ -248,7 +248,7 @@ class Book:
         found = await self._rows("SELECT * FROM claims WHERE look = ? AND taken ORDER BY rowid", look)
         return [_claim(row) for row in found]
 
-    async def about(self, bill: Bill, provider: bytes) -> About:
+    async def about(self, bill: Bill, provider: bytes) -> RelatedRecords:
         """Return the stored claims and coverages that relate to a claim that the provider is about to submit."""
         coverage = next((one.coverage for one in bill.insurance if one.is_this), ())
         claims = f"SELECT * FROM claims WHERE provider = ? AND taken AND id IN ({{}}) LIMIT {NAMED_MAX}"
@@ -265,7 +265,7 @@ class Book:
             return before, file.execute(covers, ("coverage", *coverage, "own", *coverage)).fetchall(), linked
 
         before, found, linked = await self._ask(look)
-        return About(
+        return RelatedRecords(
             [_claim(row) for row in before],
             [_cover(row) for row in found],
             frozenset(bytes(row[0]) for row in linked),
@@ -391,23 +391,25 @@ class Book:
 
     # --- histories from previous payers -------------------------------------------------------------------------------
 
-    async def keep_moved(self, moved: Moved) -> None:
+    async def keep_moved(self, moved: ImportedHistory) -> None:
         """Store a previous payer's history of a patient, unless a newer one from that payer is stored."""
         await self._write([(_MOVED, moved)])
 
-    async def moved(self, look: bytes) -> list[Moved]:
+    async def moved(self, look: bytes) -> list[ImportedHistory]:
         """Return the imported histories for a coverage."""
-        return [Moved._make(row) for row in await self._rows("SELECT * FROM moved WHERE look = ?", look)]
+        return [
+            ImportedHistory._make(row) for row in await self._rows("SELECT * FROM moved WHERE look = ?", look)
+        ]
 
     # --- outbox -------------------------------------------------------------------------------------------------------
 
-    async def waiting(self, thing: bytes | None = None) -> list[Waiting]:
+    async def waiting(self, thing: bytes | None = None) -> list[PendingEntry]:
         """Return the pending outbox entries, oldest first: all of them, or that of one coverage, claim or payment."""
         if thing is None:
             found = await self._rows("SELECT * FROM waiting ORDER BY rowid")
         else:
             found = await self._rows("SELECT * FROM waiting WHERE thing = ?", thing)
-        return [Waiting(thing, _decoded(act, Unfinished)) for thing, act in found]
+        return [PendingEntry(thing, _decoded(act, Unfinished)) for thing, act in found]
 
     async def keep_waiting(self, thing: bytes, act: Unfinished) -> None:
         """Store an outbox entry for an object that already exists."""
@@ -491,10 +493,10 @@ class Book:
         )
 
 
-class BookOutbox(NamedTuple):
+class DatabaseOutbox(NamedTuple):
     """The outbox store of one object: a new claim or payment to save with the entry, or the id of a known object."""
 
-    book: Book
+    book: ClaimsDatabase
     subject: KnownClaim | KnownPayment | bytes
 
     async def save(self, entry: Unfinished) -> None:
@@ -536,7 +538,7 @@ def _named(names: Names) -> str:
 def _cover(row: tuple[Any, ...]) -> KnownCover:
     look, payer, secret, own, point, version, text = row
     card = None if secret is None else Card(payer, secret)
-    return KnownCover(card, View(payer, look, own, point), version, _decoded(text, CoverText))
+    return KnownCover(card, ProviderView(payer, look, own, point), version, _decoded(text, CoverText))
 
 
 def _claim(row: tuple[Any, ...]) -> KnownClaim:

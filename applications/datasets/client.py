@@ -24,11 +24,11 @@ from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Ordered, Word
 from consilium.applications.datasets.contract.duo import Answer, Asked, Condition
 from consilium.applications.datasets.errors import BAD_OFFER, WITHDRAWN
-from consilium.applications.datasets.formats.documents import Described
+from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.datasets.operations.queries import (
-    Known,
+    ListedOffer,
     leaflet,
     offer as look,
     offers as offers,
@@ -115,14 +115,14 @@ async def place(session: Session, lines: Sequence[contract.Placed]) -> list[Comm
 
 async def offer(
     session: Session,
-    described: Described,
+    described: OfferDescription,
     until_ms: int,
     *,
     identifier: bytes | None = None,
     document: bytes | None = None,
     checkers: Sequence[bytes] = (),
     content: bytes | None = None,
-) -> Known:
+) -> ListedOffer:
     """Create an offer, or update the terms or price of an existing one.
 
     Args:
@@ -157,10 +157,10 @@ async def offer(
         content=None if content is None else bytes(delivery.content_of(content)),
     )
     await _submit(session, "datasets.offer", body)
-    return Known(made, contract.Offered(session.identity, body, 0, 0), read_leaflet(described.document))
+    return ListedOffer(made, contract.Offered(session.identity, body, 0, 0), read_leaflet(described.document))
 
 
-async def publish(session: Session, described: Described) -> bytes:
+async def publish(session: Session, described: OfferDescription) -> bytes:
     """Publish an offer's description and return its 32-byte digest. Reuse the latest version if it is identical."""
     content, found = described.document, await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
@@ -188,7 +188,7 @@ async def vouch(
     """
     key = session.wallet.signing
     said = Word(order or new_id(), session.identity, key.public, sorted(met), until_ms, bytes(64))
-    signature = key.sign(contract.word_digest(session.chain_id, offered, buyer, said))
+    signature = key.sign(contract.attestation_digest(session.chain_id, offered, buyer, said))
     return msgspec.structs.replace(said, signature=signature)
 
 
@@ -197,7 +197,7 @@ async def vouch(
 
 async def judge(
     session: Session,
-    known: Known,
+    known: ListedOffer,
     asked: Asked,
     met: Sequence[Condition] = (),
     *,
@@ -208,7 +208,7 @@ async def judge(
     To evaluate many requests, pass the same `state` to each call so that shared entries are read once.
     """
     return await (state or CertifiedState(session.rpc)).judge(
-        lambda now: contract.answer_of(now, known.offered, asked, list(met))
+        lambda now: contract.evaluate_request(now, known.offered, asked, list(met))
     )
 
 
@@ -240,18 +240,18 @@ async def order(
         Waits(part.to, part.amount, part.fact.name, part.subject, until_ms)
         for part in contract.parts_of(word.order, known.owner, offer)
     ]
-    await _rehearse(session, "datasets.order", body, _as_if_waiting(session, currency, waits))
+    await _dry_run(session, "datasets.order", body, _state_with_escrow(session, currency, waits))
     set_aside = plugins.offered("set_aside")
     holds = [partial(set_aside, currency=currency, waits=one, maker=known.owner) for one in waits]
-    await as_one(session, *holds, partial(_hand_in, name="datasets.order", body=body))
+    await as_one(session, *holds, partial(_send_operation, name="datasets.order", body=body))
     return Placed(word.order, await look_order(session, word.order))
 
 
 async def decide(session: Session, identifier: bytes, allow: bool) -> Committed:
     """Approve or reject an order that needs manual review. A rejection refunds the buyer immediately."""
     body = contract.Decide(identifier, allow)
-    await _rehearse(session, "datasets.decide", body)
-    acts: list[Act] = [partial(_hand_in, name="datasets.decide", body=body)]
+    await _dry_run(session, "datasets.decide", body)
+    acts: list[Act] = [partial(_send_operation, name="datasets.decide", body=body)]
     if not allow:
         acts.append(partial(_give_back, identifier=identifier))
     done: Committed = (await as_one(session, *acts))[0]
@@ -301,23 +301,23 @@ async def deliver(
     """
     known = await look_order(session, identifier)
     fields = (await leaflet(session, known.offer)).fields
-    rows = delivery.as_offered(rows, fields)
+    rows = delivery.match_offered_columns(rows, fields)
     delivery.require_fields(rows, fields)
     patients = list(dict.fromkeys(row.patient for row in rows))
     # Dry-run the delivery before checking consent, because each check appears in the patient's access log.
     everybody = contract.Deliver(identifier, len(patients), delivery.content_of(new_id()))
-    await _rehearse(session, "datasets.deliver", everybody)
+    await _dry_run(session, "datasets.deliver", everybody)
     out = await research.kept_out(session, patients, by_objection=known.offer.by_objection, whole=whole)
     if out and not leave_out:
         raise WITHDRAWN(", ".join(f"{one.hex()} ({basis})" for one, basis in out.items()))
     if len(out) == len(patients):
         raise contract.TOO_FEW("every patient was excluded")
-    table = delivery.made([row for row in rows if row.patient not in out], fields)
-    sealed = delivery.seal(table, (await session.identity_of(known.buyer)).encryption_key)
+    table = delivery.build_table([row for row in rows if row.patient not in out], fields)
+    sealed = delivery.encrypt_table(table, (await session.identity_of(known.buyer)).encryption_key)
     body = contract.Deliver(identifier, len(patients) - len(out), delivery.content_of(table))
-    await _rehearse(session, "datasets.deliver", body)  # do not save a file that cannot be delivered
+    await _dry_run(session, "datasets.deliver", body)  # do not save a file that cannot be delivered
     keep(sealed)
-    await _hand_in(session, "datasets.deliver", body)
+    await _send_operation(session, "datasets.deliver", body)
     return Parcel(sealed, body.content, body.people, out)
 
 
@@ -332,10 +332,10 @@ async def accept(
         Refused: `datasets.not_seen`, `datasets.other_content`, or `datasets.bad_data` if the table does not match
             the offer.
     """
-    table = delivery.opened(sealed, session.wallet.encryption)
+    table = delivery.decrypt_table(sealed, session.wallet.encryption)
     known = await look_order(session, identifier)
     body = contract.Accept(identifier, delivery.content_of(table))
-    await _rehearse(session, "datasets.accept", body)
+    await _dry_run(session, "datasets.accept", body)
     delivery.require_delivered(table, (await leaflet(session, known.offer)).fields, known.people)
     keep(table)
     await _submit(session, "datasets.accept", body)
@@ -357,9 +357,9 @@ async def earn(
     the money is locked until the vouchers expire.
     """
     known, body = await look_order(session, identifier), contract.Earn(identifier)
-    await _rehearse(session, "datasets.earn", body)
+    await _dry_run(session, "datasets.earn", body)
     offer, fund = known.offer, known.offer.fund
-    acts: list[Act] = [partial(_hand_in, name="datasets.earn", body=body)]
+    acts: list[Act] = [partial(_send_operation, name="datasets.earn", body=body)]
     for part in contract.parts_of(identifier, known.owner, offer):
         programme = None if part.to == session.identity else part.to
         acts.append(partial(_collect, subject=part.subject, programme=programme))
@@ -391,16 +391,16 @@ async def rate(session: Session, offered: bytes, stars: int) -> Committed:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-async def _hand_in(session: Session, name: str, body: codec.Wire) -> Committed:
+async def _send_operation(session: Session, name: str, body: codec.Wire) -> Committed:
     return await session.act(name, body, certified=True)
 
 
 async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
-    await _rehearse(session, name, body)
-    return await _hand_in(session, name, body)
+    await _dry_run(session, name, body)
+    return await _send_operation(session, name, body)
 
 
-async def _rehearse(
+async def _dry_run(
     session: Session, name: str, body: codec.Wire, known: Mapping[bytes, bytes | None] | None = None
 ) -> None:
     """Dry-run an operation against the current state.
@@ -411,7 +411,9 @@ async def _rehearse(
     await rehearse(session, _RULES, [registry.operation(name, body)], state, await session.tip_ms())
 
 
-def _as_if_waiting(session: Session, currency: bytes, waits: Sequence[Waits]) -> dict[bytes, bytes | None]:
+def _state_with_escrow(
+    session: Session, currency: bytes, waits: Sequence[Waits]
+) -> dict[bytes, bytes | None]:
     """Return the state entries that will exist once the same transaction has placed the money in escrow."""
     known: dict[bytes, bytes | None] = {}
     for one in waits:

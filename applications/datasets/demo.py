@@ -10,7 +10,7 @@ from consilium.applications.datasets.contract.duo import Asked
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.datasets.operations import queries
-from consilium.applications.datasets.operations.queries import Known
+from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.client import Session, consent, new_id, research
 from consilium.contracts.api import DAY_MS
 
@@ -107,7 +107,7 @@ def _asked(change: dict[str, Any]) -> Asked:
     return documents.request_of({**WANTED, **change}).asked
 
 
-async def _order(hospital: Session, university: Session, known: Known) -> bytes:
+async def _order(hospital: Session, university: Session, known: ListedOffer) -> bytes:
     """Attest to the researcher's visas as the hospital, place the order as the university, and return its id."""
     until_ms = await hospital.tip_ms() + MONTH_MS
     word = await client.vouch(hospital, known.id, university.identity, [], until_ms)

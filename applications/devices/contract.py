@@ -271,7 +271,7 @@ def turn_of(look: Look, time_ms: int) -> int:
     return min(passed, len(look.responders) - 1)
 
 
-def is_meant(state: StateReader, who: bytes, responder: bytes) -> bool:
+def matches_responder(state: StateReader, who: bytes, responder: bytes) -> bool:
     """Return whether `who` is the responder, works for it or belongs to it as a team member."""
     return (
         who == responder
@@ -339,12 +339,12 @@ def _flag(body: Flag, context: OperationContext) -> None:
     flagged_ms = context.time_ms // MINUTE_MS * MINUTE_MS
     look = Look(plan.institution, plan.responders, plan.minutes, flagged_ms)
     LOOKS.put(context.state, look, body.look)
-    _tell(FLAGGED, body.look, look, context)
+    _emit_alert_event(FLAGGED, body.look, look, context)
 
 
 def _answer(body: Answer, context: OperationContext) -> None:
     look = _look(body.look, context)
-    places = _places(look, context)
+    places = _responder_indexes(look, context)
     if not places:
         raise NOT_A_RESPONDER(context.sender.hex())
     if look.answered_by is not None:
@@ -354,18 +354,18 @@ def _answer(body: Answer, context: OperationContext) -> None:
         raise NOT_YOUR_TURN(look.responders[turn].hex())
     answered = msgspec.structs.replace(look, answered_by=context.sender, answered_ms=context.time_ms)
     LOOKS.put(context.state, answered, body.look)
-    _tell(ANSWERED, body.look, answered, context)
+    _emit_alert_event(ANSWERED, body.look, answered, context)
 
 
 def _close(body: Close, context: OperationContext) -> None:
     look = _look(body.look, context)
-    places = _places(look, context)
+    places = _responder_indexes(look, context)
     if not places and context.sender != look.institution:
         raise NOT_A_RESPONDER(context.sender.hex())
     if places and look.answered_by is None:
         raise NOT_ANSWERED(body.look.hex())
     context.state.delete(LOOKS.key(body.look))
-    _tell(CLOSED, body.look, look, context)
+    _emit_alert_event(CLOSED, body.look, look, context)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -390,15 +390,17 @@ def _look(look: bytes, context: OperationContext) -> Look:
     return known
 
 
-def _places(look: Look, context: OperationContext) -> list[int]:
+def _responder_indexes(look: Look, context: OperationContext) -> list[int]:
     """Return the indexes of the responders that the sender may act as."""
     context.charge(weights.FACT * len(look.responders))
     return [
-        place for place, one in enumerate(look.responders) if is_meant(context.state, context.sender, one)
+        place
+        for place, one in enumerate(look.responders)
+        if matches_responder(context.state, context.sender, one)
     ]
 
 
-def _tell(kind: EventKind, identifier: bytes, look: Look, context: OperationContext) -> None:
+def _emit_alert_event(kind: EventKind, identifier: bytes, look: Look, context: OperationContext) -> None:
     told = dict.fromkeys((identifier, look.institution, *look.responders))
     data = Looked(identifier, context.sender, look.flagged_ms, look.answered_by, look.answered_ms)
     kind.emit(context, list(told), data)

@@ -19,10 +19,10 @@ from consilium.applications.devices.model.readings import ClockNote, Reading, Va
 from consilium.applications.devices.model.timestamps import DAY_MS
 from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.alerts import Plan
-from consilium.applications.devices.store.database import Book, Owner
-from consilium.applications.devices.store.days import Kept, gaps, readings
+from consilium.applications.devices.store.database import DeviceDatabase, Owner
+from consilium.applications.devices.store.days import StoredReading, gaps, readings
 from consilium.applications.devices.workflows import daily_record
-from consilium.applications.devices.workflows.hub import Gateway, follow
+from consilium.applications.devices.workflows.hub import Gateway, sync_alerts
 from consilium.applications.devices.workflows.recording import record_due
 from consilium.client import Session, Wallet, charts, new_id
 from consilium.contracts.api import ID_BYTES
@@ -42,7 +42,7 @@ class Ward:
     """The clinic with its local database and gateway. The demo's timeline starts at `began_ms`, an hour ago."""
 
     session: Session
-    book: Book
+    book: DeviceDatabase
     owner: Owner
     gateway: Gateway
     began_ms: int
@@ -93,7 +93,7 @@ async def tell(stage: Stage) -> None:
         for number, value in enumerate((89, 88, 87), 9):
             await ward.send(number, value, 5 * number)
         await ward.gateway.flag()
-        (look,) = await follow(clinic, ward.book)
+        (look,) = await sync_alerts(clinic, ward.book)
         teller.tell(
             f"{RULE[0].upper()}{RULE[1:]}: this matches the clinic's alert rule. {NURSE} is asked first, and "
             f"after 15 minutes the alert escalates to {INSTITUTIONS[NIGHT]}. The ledger records who responds "
@@ -102,7 +102,7 @@ async def tell(stage: Stage) -> None:
         at_work = demo_actors.acting_as(clinic, nurse)
         await client.answer(at_work, look.id)
         await client.close(at_work, look.id)
-        await follow(clinic, ward.book)
+        await sync_alerts(clinic, ward.book)
         teller.answer(f"{NURSE} has acknowledged and closed the alert", allowed=True)
 
         teller.heading(f"The sensor goes to {SECOND_PATIENT}")
@@ -130,7 +130,7 @@ async def _measure(ward: Ward) -> None:
 
 
 async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
-    def look(file: Any) -> tuple[list[Kept], list[Any]]:
+    def look(file: Any) -> tuple[list[StoredReading], list[Any]]:
         own = readings(file, assignments.known_person(file, who), 0, codec.UINT_MAX)
         return own, gaps(file, own)
 
@@ -172,7 +172,7 @@ async def _record(teller: Teller, ward: Ward, ada: Session) -> None:
 
 @asynccontextmanager
 async def _ward(clinic: Session) -> AsyncIterator[Ward]:
-    async with demo_actors.temporary_stores(Book, 1) as (book,):
+    async with demo_actors.temporary_stores(DeviceDatabase, 1) as (book,):
         owner = await book.owner(clinic.identity)
         own = Wallet.create("gateway", "application")
         await client.enrol(clinic, own)

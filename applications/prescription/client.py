@@ -33,7 +33,7 @@ from consilium.applications.prescription.model.document import Dispense, Limits,
 from consilium.applications.prescription.model.permits import Permit as Permit
 from consilium.applications.prescription.model.slip import Slip, View
 from consilium.applications.prescription.operations.queries import (
-    Found as Found,
+    SlipStatus as SlipStatus,
     known as ledger,
     look as look,
     read_note,
@@ -80,10 +80,10 @@ async def issue(
     prescription: Prescription,
     limits: Limits,
     *,
-    replaces: View | Found | None = None,
+    replaces: View | SlipStatus | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
-) -> Found:
+) -> SlipStatus:
     """Issue a prescription, as the prescriber's institution. Return once the nodes have stored its encrypted text.
 
     Args:
@@ -108,7 +108,7 @@ async def issue(
         prescription=prescription,
         limits=limits,
         signed_ms=time_ms,
-        who=await ledger(session, {}).judge(partial(checks.who_has, key=doctor.signing.public)),
+        who=await ledger(session, {}).judge(partial(checks.key_owner, key=doctor.signing.public)),
     )
     return await issue_signed(session, slip, text, replaces=replaces, others=others, keep=keep)
 
@@ -118,10 +118,10 @@ async def issue_signed(
     slip: Slip,
     text: Text,
     *,
-    replaces: View | Found | None = None,
+    replaces: View | SlipStatus | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
-) -> Found:
+) -> SlipStatus:
     """Issue a prescription that the doctor has already signed for this new slip on their own device."""
     fhir.require_dispensable(text.prescription, is_new=True)
     time_ms = await session.tip_ms()
@@ -143,19 +143,19 @@ async def issue_signed(
     return replace(found, text=text, note=Note())
 
 
-async def hold(session: Session, slip: View | Found) -> Found:
+async def hold(session: Session, slip: View | SlipStatus) -> SlipStatus:
     """Put a prescription on hold, as its issuer. No pharmacy can dispense it until it is resumed."""
     found = await _found(session, slip)
     return await act(session, found, "prescription.hold", contract.Hold(*found.names()))
 
 
-async def resume(session: Session, slip: View | Found) -> Found:
+async def resume(session: Session, slip: View | SlipStatus) -> SlipStatus:
     """Resume a prescription that is on hold, as its issuer."""
     found = await _found(session, slip)
     return await act(session, found, "prescription.resume", contract.Resume(*found.names()))
 
 
-async def cancel(session: Session, slip: View | Found, *, as_patient: bool = False) -> Found:
+async def cancel(session: Session, slip: View | SlipStatus, *, as_patient: bool = False) -> SlipStatus:
     """Cancel a prescription, as its issuer or as the pharmacy that holds it.
 
     Args:
@@ -175,7 +175,7 @@ async def cancel(session: Session, slip: View | Found, *, as_patient: bool = Fal
 # --- patients -------------------------------------------------------------------------------------------------------
 
 
-async def allow(session: Session, slip: Slip | Found, pharmacy: bytes, not_after_ms: int) -> Permit:
+async def allow(session: Session, slip: Slip | SlipStatus, pharmacy: bytes, not_after_ms: int) -> Permit:
     """Sign a permit with the slip that lets one pharmacy claim the prescription. Any later operation invalidates it.
 
     Nothing is sent, and the wallet does not need to be enrolled. The expiry is rounded up to the end of the day
@@ -194,11 +194,11 @@ async def allow(session: Session, slip: Slip | Found, pharmacy: bytes, not_after
 
 async def claim(
     session: Session,
-    slip: Slip | Permit | Found,
+    slip: Slip | Permit | SlipStatus,
     *,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
-) -> Found:
+) -> SlipStatus:
     """Claim a prescription, as a pharmacy. No other pharmacy can dispense it until this one releases it.
 
     With a slip, the prescription is decrypted and checked before it is claimed. With a permit, it is checked
@@ -230,14 +230,14 @@ async def claim(
 
 async def fill(
     session: Session,
-    slip: View | Found,
+    slip: View | SlipStatus,
     dispenses: Sequence[Dispense] = (),
     amount: Decimal | None = None,
     *,
     fact: bytes | None = None,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
-) -> Found:
+) -> SlipStatus:
     """Dispense a prescription, as the pharmacy that holds it. Given the full slip, claim it first if it is unclaimed.
 
     Args:
@@ -264,7 +264,7 @@ async def fill(
         with reading():
             checks.require_amount_left(_text(found).limits, found.note or Note(), given, time_ms)
     else:
-        note, given = _giving(session, found, dispenses, amount, time_ms)
+        note, given = _checked_dispensing(session, found, dispenses, amount, time_ms)
         sealed = _sealed(found, note)
     digest = None if sealed is None else letter_digest(sealed)
     operations.append(
@@ -276,13 +276,13 @@ async def fill(
 
 async def report(
     session: Session,
-    slip: View | Found,
+    slip: View | SlipStatus,
     dispenses: Sequence[Dispense] = (),
     amount: Decimal | None = None,
     *,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
-) -> Found:
+) -> SlipStatus:
     """Report a pending dispensing to the patient and prescriber, as the holding pharmacy.
 
     It replaces any earlier report.
@@ -291,13 +291,13 @@ async def report(
     least = operation("prescription.report", contract.Report(*found.names(), bytes(32)))
     await rehearsed(session, found.known, [least], time_ms)
     found = await show(session, found, others=others)
-    note, _ = _giving(session, found, dispenses, amount, time_ms)
+    note, _ = _checked_dispensing(session, found, dispenses, amount, time_ms)
     sealed = _sealed(found, note)
     reporting = operation("prescription.report", contract.Report(*found.names(), letter_digest(sealed)))
     return await settled(session, found, [reporting], {contract.REPORT_LETTER: sealed}, others, keep)
 
 
-async def release(session: Session, slip: View | Found) -> Found:
+async def release(session: Session, slip: View | SlipStatus) -> SlipStatus:
     """Release a prescription, as the pharmacy that holds it.
 
     After 30 days of inactivity, the issuer or any member with the full slip can also release it.
@@ -309,7 +309,7 @@ async def release(session: Session, slip: View | Found) -> Found:
     return await act(session, found, "prescription.release", body)
 
 
-async def transfer(session: Session, slip: View | Found, to: bytes) -> Found:
+async def transfer(session: Session, slip: View | SlipStatus, to: bytes) -> SlipStatus:
     """Transfer a prescription to another pharmacy, as its holder. That pharmacy needs only the code of `slip.view`."""
     found = await show(session, await _found(session, slip))
     with reading():
@@ -318,15 +318,15 @@ async def transfer(session: Session, slip: View | Found, to: bytes) -> Found:
 
 
 async def reverse(
-    session: Session, slip: View | Found, *, others: Sequence[RpcClient] = (), keep: Keep | None = None
-) -> Found:
+    session: Session, slip: View | SlipStatus, *, others: Sequence[RpcClient] = (), keep: Keep | None = None
+) -> SlipStatus:
     """Reverse the last dispensing because it was not collected, as the pharmacy that made it."""
     found, time_ms = await _found(session, slip), await session.tip_ms()
     least = operation("prescription.reverse", contract.Reverse(*found.names(), bytes(32)))
     await rehearsed(session, found.known, [least], time_ms)
     found = await show(session, found, others=others)
     entries = (found.note or Note()).entries
-    note = _noted(session, found, "reverse", entries[-1].amount if entries else Decimal(0), (), time_ms)
+    note = _with_entry(session, found, "reverse", entries[-1].amount if entries else Decimal(0), (), time_ms)
     sealed = _sealed(found, note)
     reversing = operation("prescription.reverse", contract.Reverse(*found.names(), letter_digest(sealed)))
     left = {contract.NOTE_LETTER: sealed}
@@ -335,13 +335,13 @@ async def reverse(
 
 async def supply(
     session: Session,
-    slip: Slip | Found,
+    slip: Slip | SlipStatus,
     dispenses: Sequence[Dispense] = (),
     amount: Decimal | None = None,
     *,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
-) -> Found:
+) -> SlipStatus:
     """Record an emergency supply that was made offline, as a pharmacy with the full slip.
 
     It is always accepted, and any excess over the remaining quantity is recorded.
@@ -354,7 +354,7 @@ async def supply(
         with reading():
             checks.require_dispenses(text, before, dispenses)
             given = amount or checks.amount_of(text, before, dispenses, time_ms, is_emergency=True)
-    note = _noted(session, found, "supply", amounts.require_amount(given), dispenses, time_ms)
+    note = _with_entry(session, found, "supply", amounts.require_amount(given), dispenses, time_ms)
     sealed = _sealed(found, note)
     parts = contract.WHOLE if text is None else _parts(found, given)
     nameless = (contract.NO_NAME, contract.NO_NAME, parts, letter_digest(sealed))
@@ -367,14 +367,14 @@ async def supply(
     return await settled(session, replace(found, note=note), [supplying], left, others, keep)
 
 
-async def clear(session: Session, ended: Sequence[View | Found]) -> Committed:
+async def clear(session: Session, ended: Sequence[View | SlipStatus]) -> Committed:
     """Remove prescriptions that expired at least 30 days ago from the ledger, as any member. Others are skipped."""
     found = [await _found(session, one) for one in ended]
     body = contract.Clear([one.names()[0] for one in found])
     return await session.act("prescription.clear", body, certified=True)
 
 
-async def finish(session: Session, unfinished: Unfinished, *, others: Sequence[RpcClient] = ()) -> Found:
+async def finish(session: Session, unfinished: Unfinished, *, others: Sequence[RpcClient] = ()) -> SlipStatus:
     """Resume an interrupted operation. This is idempotent.
 
     Raises Refused `transaction.expired` if the transaction never executed and never will. The caller may then retry.
@@ -385,11 +385,11 @@ async def finish(session: Session, unfinished: Unfinished, *, others: Sequence[R
     return await show(session, slip, others=others)
 
 
-async def _found(session: Session, slip: View | Found) -> Found:
+async def _found(session: Session, slip: View | SlipStatus) -> SlipStatus:
     return await look(session, slip) if isinstance(slip, View) else slip
 
 
-def _claiming(session: Session, found: Found, time_ms: int) -> Operation:
+def _claiming(session: Session, found: SlipStatus, time_ms: int) -> Operation:
     """Build the claim operation for this pharmacy, signed with the slip. Raises Refused `prescription.look_only`."""
     bare = contract.Claim(*found.names(), carried.UNSIGNED)
     return operation(
@@ -397,7 +397,7 @@ def _claiming(session: Session, found: Found, time_ms: int) -> Operation:
     )
 
 
-def _text(found: Found) -> Text:
+def _text(found: SlipStatus) -> Text:
     """Return the decrypted prescription.
 
     Raises Refused `prescription.not_the_holder` if the caller may not read it.
@@ -407,15 +407,15 @@ def _text(found: Found) -> Text:
     return found.text
 
 
-def _require_fillable(found: Found, time_ms: int) -> None:
+def _require_fillable(found: SlipStatus, time_ms: int) -> None:
     with reading():
         # Earlier releases issued requests that are not orders, and their tokens are still on the ledger.
         fhir.require_dispensable(_text(found).prescription)
         checks.require_time(_text(found).limits, found.note or Note(), time_ms)
 
 
-def _giving(
-    session: Session, found: Found, dispenses: Sequence[Dispense], amount: Decimal | None, time_ms: int
+def _checked_dispensing(
+    session: Session, found: SlipStatus, dispenses: Sequence[Dispense], amount: Decimal | None, time_ms: int
 ) -> tuple[Note, Decimal]:
     """Validate a dispensing, and return the updated dispensing record and the quantity. Raises RefusedByReader."""
     _require_fillable(found, time_ms)
@@ -425,12 +425,12 @@ def _giving(
         checks.require_dispenses(text, before, dispenses)
         given = checks.amount_of(text, before, dispenses, time_ms) if amount is None else amount
         checks.require_amount_left(text.limits, before, given, time_ms)
-    return _noted(session, found, "fill", given, dispenses, time_ms), given
+    return _with_entry(session, found, "fill", given, dispenses, time_ms), given
 
 
-def _noted(
+def _with_entry(
     session: Session,
-    found: Found,
+    found: SlipStatus,
     what: Literal["fill", "reverse", "supply"],
     amount: Decimal,
     dispenses: Sequence[Dispense],
@@ -449,13 +449,13 @@ def _noted(
     )
 
 
-def _sealed(found: Found, note: Note) -> bytes:
+def _sealed(found: SlipStatus, note: Note) -> bytes:
     sealed = document.seal_note(found.slip.document_key, note)
     found.slip.remember(letter_digest(sealed), note)
     return sealed
 
 
-def _parts(found: Found, amount: Decimal) -> int:
+def _parts(found: SlipStatus, amount: Decimal) -> int:
     """Convert a dispensed quantity to ledger parts. Raises Refused `prescription.no_amount`."""
     limits, noted = _text(found).limits, found.noted
     share = amounts.parts_of(amount, limits.total)
@@ -466,5 +466,5 @@ def _parts(found: Found, amount: Decimal) -> int:
     if Fraction(limits.total) - after < amounts.given_of(1, limits.total):
         share = amounts.parts_of(max(after, Fraction(limits.total)), limits.total) - found.parts
     elif noted is not None:
-        share = amounts.told_of(after, limits, found.slip.document_key) - found.parts
+        share = amounts.blurred_parts(after, limits, found.slip.document_key) - found.parts
     return min(max(share, 1), contract.WHOLE)

@@ -450,14 +450,14 @@ def find(state: StateReader, name: bytes) -> tuple[bytes, Slip] | None:
     return None
 
 
-def require_givable(slip: Slip, parts: int, time_ms: int) -> Slip:
+def require_dispensable_parts(slip: Slip, parts: int, time_ms: int) -> Slip:
     """Return the slip after dispensing `parts`, without checking the sender. Raises Refused if that is not allowed."""
     _require_live(slip, time_ms)
     if parts > slip.left or parts > slip.most:
         raise MORE_THAN_PRESCRIBED(f"{slip.left} of {WHOLE} parts are left, {slip.most} at a time")
     if parts > slip.ready and time_ms < slip.again_ms:
         raise TOO_EARLY(f"again from {slip.again_ms} ms on; until then {slip.ready} parts")
-    return msgspec.structs.replace(_given(slip, parts, time_ms), fills=slip.fills - 1)
+    return msgspec.structs.replace(_deducted(slip, parts, time_ms), fills=slip.fills - 1)
 
 
 def require_claimable(slip: Slip, time_ms: int) -> None:
@@ -489,7 +489,7 @@ def _require_live(slip: Slip, time_ms: int) -> None:
         raise BEFORE_ITS_TIME(f"it begins at {slip.from_ms} ms")
 
 
-def _given(slip: Slip, parts: int, time_ms: int) -> Slip:
+def _deducted(slip: Slip, parts: int, time_ms: int) -> Slip:
     """Deduct parts from the current portion, starting a new portion if they exceed it and the interval has passed.
 
     An emergency supply uses up the rest of the current portion but does not delay later ones.
@@ -569,7 +569,7 @@ def _claim(body: Claim, context: OperationContext) -> None:
     _require_may(context, "dispense")
     slip = _known(body.name, context)
     require_claimable(slip, context.time_ms)
-    _require_word(body, slip, "prescription.claim", context, named=True)
+    _require_slip_signature(body, slip, "prescription.claim", context, named=True)
     claimed = msgspec.structs.replace(
         slip, state="claimed", pharmacy=context.sender, acted_ms=context.time_ms
     )
@@ -587,7 +587,7 @@ def _fill(body: Fill, context: OperationContext) -> None:
     note = body.note or slip.reported
     if note is None:
         raise NOTHING_REPORTED()
-    given = require_givable(slip, body.parts, context.time_ms)
+    given = require_dispensable_parts(slip, body.parts, context.time_ms)
     if body.fact is not None:
         GIVEN.make(context, body.fact, context.time_ms + USED_WITHIN_MS, PLACE_TAKEN)
     noted = msgspec.structs.replace(
@@ -609,8 +609,8 @@ def _release(body: Release, context: OperationContext) -> None:
         if not silent and may(context.state, slip.pharmacy, "dispense", context.time_ms):
             raise WITH_A_PHARMACY(f"it was last active at {slip.acted_ms} ms")
         if slip.clinic != context.sender:
-            _require_word(body, slip, "prescription.release", context)
-    _move(body, _let_go(slip), context)
+            _require_slip_signature(body, slip, "prescription.release", context)
+    _move(body, _without_holder(slip), context)
 
 
 def _transfer(body: Transfer, context: OperationContext) -> None:
@@ -661,10 +661,10 @@ def _resume(body: Resume, context: OperationContext) -> None:
 def _cancel(body: Cancel, context: OperationContext) -> None:
     slip = _known(body.name, context)
     if body.act is not None:
-        _require_word(body, slip, "prescription.cancel", context)
+        _require_slip_signature(body, slip, "prescription.cancel", context)
         # keep the slip without its texts, so that an emergency supply can still be recorded
         if slip.state == "filled":
-            deleted = _let_go(slip, state="deleted")
+            deleted = _without_holder(slip, state="deleted")
             _move(body, msgspec.structs.replace(deleted, text=NO_TEXT, note=None), context)
             return
     elif context.sender not in (slip.clinic, slip.pharmacy):
@@ -674,18 +674,18 @@ def _cancel(body: Cancel, context: OperationContext) -> None:
         raise WITH_A_PHARMACY()
     if body.replaced and slip.clinic != context.sender:
         raise NOT_THE_PRESCRIBER()
-    _move(body, _let_go(slip, state="replaced" if body.replaced else "cancelled"), context)
+    _move(body, _without_holder(slip, state="replaced" if body.replaced else "cancelled"), context)
 
 
 def _supply(body: Supply, context: OperationContext) -> None:
     _require_may(context, "dispense")
     slip = _known(body.name, context)
     signed = msgspec.structs.replace(body, name=NO_NAME, next=NO_NAME)
-    _require_word(signed, slip, "prescription.supply", context, named=True)
+    _require_slip_signature(signed, slip, "prescription.supply", context, named=True)
     covered = 0 if slip.state in _ENDED else min(body.parts, slip.left)
     over = body.parts - covered
     supplied = msgspec.structs.replace(
-        _given(slip, covered, context.time_ms),
+        _deducted(slip, covered, context.time_ms),
         over=slip.over + over,
         last=_last(slip, covered, over, None, context),
         note=body.note,
@@ -716,7 +716,7 @@ def _require_may(context: OperationContext, task: Task, who: bytes | None = None
         raise NOT_ACCREDITED(f"{subject.hex()} to {task}")
 
 
-def _require_word(
+def _require_slip_signature(
     body: Claim | Release | Cancel | Supply,
     slip: Slip,
     operation: str,
@@ -765,14 +765,14 @@ def _last(slip: Slip, parts: int, over: int, fact: bytes | None, context: Operat
     return Given(context.sender, parts, over, slip.ready, slip.again_ms, slip.fills, fact)
 
 
-def _let_go(slip: Slip, state: State = "issued") -> Slip:
+def _without_holder(slip: Slip, state: State = "issued") -> Slip:
     return msgspec.structs.replace(slip, state=state, pharmacy=None, reported=None)
 
 
 def _done(slip: Slip) -> Slip:
     """Mark the slip as filled if no parts or no fills remain."""
     over = slip.state not in _ENDED and not (slip.left and slip.fills)
-    return _let_go(slip, state="filled") if over else slip
+    return _without_holder(slip, state="filled") if over else slip
 
 
 def _move(body: _Moving, slip: Slip, context: OperationContext) -> None:

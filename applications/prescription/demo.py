@@ -10,12 +10,12 @@ from typing import Final
 
 from consilium.appkit import DOCTOR, PATIENT, Stage, Teller, demo_actors
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.client import Found
+from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import orders, typed_orders
 from consilium.applications.prescription.formats.typed_orders import Amount, Order
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.workflows import status_text
-from consilium.applications.prescription.workflows.dispensing_point import in_turn
+from consilium.applications.prescription.workflows.dispensing_point import with_current_state
 from consilium.client import Session, Wallet
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
@@ -58,7 +58,7 @@ async def tell(stage: Stage) -> None:
     seen = status_text.seen(
         await client.show(sessions[PRACTICE], issued.slip.view), await sessions[PRACTICE].tip_ms()
     )
-    teller.row(f"{seen.medicine}: {status_text.became(seen)}")
+    teller.row(f"{seen.medicine}: {status_text.short_status(seen)}")
     teller.tell(f"{INSTITUTIONS[BOARD]} has every block, and knows neither {PATIENT} nor her medicine.")
 
 
@@ -76,13 +76,13 @@ async def _accredited(sessions: Sequence[Session]) -> Wallet:
     return doctor
 
 
-async def _issued(practice: Session, doctor: Wallet) -> Found:
+async def _issued(practice: Session, doctor: Wallet) -> SlipStatus:
     until_ms = await practice.tip_ms() + DAYS * DAY_MS
     ((prescription, limits, _),) = await orders.ordered(practice, ORDER, DOCTOR, until_ms, None)
     return await client.issue(practice, doctor, prescription, limits)
 
 
-def _compare(teller: Teller, issued: Found) -> None:
+def _compare(teller: Teller, issued: SlipStatus) -> None:
     slip, until = issued.state, datetime.fromtimestamp((issued.state.until_ms - 1) / 1000, UTC).date()
     exact = issued.text.limits.until_ms if issued.text is not None else slip.until_ms
     last_day = datetime.fromtimestamp((exact - 1) / 1000, UTC).date()
@@ -98,12 +98,12 @@ def _compare(teller: Teller, issued: Found) -> None:
         teller.row(f"{left:<{LEFT_CHARS}}  {right}")
 
 
-async def _filled(pharmacy: Session, issued: Found) -> tuple[bool, str]:
+async def _filled(pharmacy: Session, issued: SlipStatus) -> tuple[bool, str]:
     """Try to dispense the prescription. Return whether it succeeded and the message for the pharmacist."""
     now = datetime.fromtimestamp(await pharmacy.tip_ms() / 1000, UTC)
     dispenses = [typed_orders.dispense(None, ORDER.amount, now)]
     try:
-        await in_turn(
+        await with_current_state(
             pharmacy, slips.read(issued.slip.code), lambda found: client.fill(pharmacy, found, dispenses)
         )
     except Refused as refusal:

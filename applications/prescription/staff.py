@@ -15,15 +15,18 @@ import msgspec
 
 from consilium.appkit import Act, Desk
 from consilium.applications.prescription import client
-from consilium.applications.prescription.client import Found
+from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats import display, typed_orders
 from consilium.applications.prescription.model import permits, slip as slips
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.operations.submission import Keep
 from consilium.applications.prescription.workflows import prescribing
-from consilium.applications.prescription.workflows.dispensing import Given
-from consilium.applications.prescription.workflows.dispensing_point import Counter, at_desk
+from consilium.applications.prescription.workflows.dispensing import DispenseInput
+from consilium.applications.prescription.workflows.dispensing_point import (
+    DispensingPoint,
+    portal_dispensing_point,
+)
 from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.ledger.api import Refused
 
@@ -95,9 +98,9 @@ async def look(desk: Desk, asked: Look) -> Shown:
 async def fill(desk: Desk, asked: Filling) -> Shown:
     """Dispense all or part of a prescription, then release it so that any pharmacy can dispense the rest."""
     here, slip = await _counter(desk), slips.read(asked.slip)
-    given = Given(typed_orders.amount(asked.amount) if asked.amount else None, None)
+    given = DispenseInput(typed_orders.amount(asked.amount) if asked.amount else None, None)
 
-    async def give(found: Found, keep: Keep) -> Found:
+    async def give(found: SlipStatus, keep: Keep) -> SlipStatus:
         _require_newest(found, asked.number)
         return await given.by(client.fill, here, found, keep)
 
@@ -111,7 +114,7 @@ async def reverse(desk: Desk, asked: On) -> Shown:
     """Reverse this pharmacy's last dispensing."""
     here, slip = await _counter(desk), slips.read(asked.slip)
 
-    async def back(found: Found, keep: Keep) -> Found:
+    async def back(found: SlipStatus, keep: Keep) -> SlipStatus:
         _require_newest(found, asked.number)
         return await client.reverse(here.session, found, keep=keep)
 
@@ -157,16 +160,16 @@ ACTS: Final[Mapping[str, Act]] = {
 }
 
 
-async def _counter(desk: Desk) -> Counter:
-    return await at_desk(desk, "dispense")
+async def _counter(desk: Desk) -> DispensingPoint:
+    return await portal_dispensing_point(desk, "dispense")
 
 
-def _require_newest(found: Found, number: int) -> None:
+def _require_newest(found: SlipStatus, number: int) -> None:
     if found.number != number:
         raise GIVEN_MEANWHILE("the prescription has changed since it was shown")
 
 
-async def _shown(here: Counter, slip: View) -> Shown:
+async def _shown(here: DispensingPoint, slip: View) -> Shown:
     found = await client.show(here.session, await client.look(here.session, slip))
     seen = await here.seen(found)
     here.folder.keep(slip, seen)

@@ -32,7 +32,7 @@ from consilium.applications.questions.operations.queries import (
     table as table_of,
     tables as tables,
 )
-from consilium.applications.questions.store import Answer, Shelf
+from consilium.applications.questions.store import Answer, AnswerStore
 from consilium.client import (
     RESEARCH as RESEARCH,
     CertifiedState,
@@ -128,7 +128,7 @@ async def open(
     document: bytes,
     until_ms: int,
     rows: Sequence[Row],
-    shelf: Shelf,
+    shelf: AnswerStore,
     *,
     budget: int = 0,
     askers: Sequence[bytes] = (),
@@ -150,7 +150,7 @@ async def open(
     body = contract.Open(
         contract.table_id(session.identity, name), document, way, budget, list(askers), until_ms
     )
-    await _rehearse(session, "questions.open", body)
+    await _dry_run(session, "questions.open", body)
     has = await read_document(session, document)
     if way == EXACT and not has.questions:
         raise BAD_QUESTIONS(
@@ -160,9 +160,9 @@ async def open(
     earlier, told = await _before(session, shelf, body.table, way, document, has, patients)
     if way == EXACT and not leave_out:
         require_whole(await check(session, has, rows, told, earlier))
-    design.after(has, earlier)
+    design.with_earlier_questions(has, earlier)
     shelf.place(body.table, way, document, patients)
-    await _hand_in(session, "questions.open", body)
+    await _send_operation(session, "questions.open", body)
     return await table_of(session, body.table)
 
 
@@ -222,7 +222,7 @@ async def asked_of(session: Session, inquiry: bytes, table: bytes | None = None)
 
 
 async def commit(
-    session: Session, inquiry: bytes, rows: Sequence[Row], shelf: Shelf, table: bytes | None = None
+    session: Session, inquiry: bytes, rows: Sequence[Row], shelf: AnswerStore, table: bytes | None = None
 ) -> Counting | None:
     """Compute this institution's answer to an inquiry and commit to it, checking each patient's current consent.
 
@@ -232,7 +232,7 @@ async def commit(
     place, known, asked = await _own(session, inquiry, table)
     kept, counting = shelf.answer(inquiry, known.id), None
     trial = contract.Commit(inquiry, known.id, bytes(32))
-    await _rehearse(session, "questions.commit", trial)
+    await _dry_run(session, "questions.commit", trial)
     if kept is None:
         way, patients = known.about.way, [one.patient for one in rows]
         earlier, told = await _before(session, shelf, known.id, way, place.document, asked, patients)
@@ -246,11 +246,13 @@ async def commit(
         shelf.place(known.id, way, known.about.document, patients)
         shelf.keep(inquiry, kept)
     said = contract.commitment_of(inquiry, known.id, bytes.fromhex(kept.salt), kept.content.encode())
-    await _hand_in(session, "questions.commit", contract.Commit(inquiry, known.id, bytes(said)))
+    await _send_operation(session, "questions.commit", contract.Commit(inquiry, known.id, bytes(said)))
     return counting
 
 
-async def reveal(session: Session, inquiry: bytes, shelf: Shelf, table: bytes | None = None) -> Committed:
+async def reveal(
+    session: Session, inquiry: bytes, shelf: AnswerStore, table: bytes | None = None
+) -> Committed:
     """Reveal the answer that this institution committed to.
 
     Raises:
@@ -320,7 +322,7 @@ async def _own(
 
 async def _before(
     session: Session,
-    shelf: Shelf,
+    shelf: AnswerStore,
     table: bytes,
     way: Way,
     document: bytes,
@@ -363,16 +365,16 @@ async def _with_noise(session: Session, asked: Design, rows: Sequence[Row], cost
     return Counting(asked, await engine.noisy(asked, columns(asked, within), cost), len(within), len(out))
 
 
-async def _hand_in(session: Session, name: str, body: codec.Wire) -> Committed:
+async def _send_operation(session: Session, name: str, body: codec.Wire) -> Committed:
     return await session.act(name, body, certified=True)
 
 
 async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
-    await _rehearse(session, name, body)
-    return await _hand_in(session, name, body)
+    await _dry_run(session, name, body)
+    return await _send_operation(session, name, body)
 
 
-async def _rehearse(session: Session, name: str, body: codec.Wire) -> None:
+async def _dry_run(session: Session, name: str, body: codec.Wire) -> None:
     """Dry-run an operation against the current state."""
     operations = [registry.operation(name, body)]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())

@@ -306,13 +306,13 @@ def inquiry_of(state: StateReader, inquiry: bytes) -> Inquiry:
     return known
 
 
-def may_open(inquiry: Inquiry, time_ms: int) -> bool:
+def may_reveal(inquiry: Inquiry, time_ms: int) -> bool:
     """Return whether the inquiry is in its reveal phase, when no further commitment is possible."""
     is_complete = inquiry.committed == len(inquiry.tables)
     return time_ms < inquiry.until_ms and (is_complete or inquiry.commit_until_ms <= time_ms)
 
 
-def stands(inquiry: Inquiry, said: Said | None, time_ms: int) -> Standing:
+def answer_status(inquiry: Inquiry, said: Said | None, time_ms: int) -> Standing:
     """Return the status of a table's owner in an inquiry at a block time."""
     if said is None:
         return "waiting" if time_ms < inquiry.commit_until_ms else "silent"
@@ -398,7 +398,7 @@ def _reveal(body: Reveal, context: OperationContext) -> None:
         raise NOT_NOW("the institution has not committed to an answer")
     if said.content is not None or said.departed is not None:
         raise DONE_ALREADY("the institution has already revealed its answer")
-    if not may_open(known, context.time_ms):
+    if not may_reveal(known, context.time_ms):
         missing = len(known.tables) - known.committed
         raise NOT_NOW(
             f"{missing} have yet to commit, until {known.commit_until_ms} ms; it ends at {known.until_ms} ms"

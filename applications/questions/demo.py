@@ -13,8 +13,8 @@ from consilium.applications.questions import client, contract
 from consilium.applications.questions.model import design, rows
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import queries
-from consilium.applications.questions.operations.queries import Asked, Table
-from consilium.applications.questions.store import Shelf
+from consilium.applications.questions.operations.queries import InquiryReport, Table
+from consilium.applications.questions.store import AnswerStore
 from consilium.client import Session, consent
 from consilium.contracts.api import DAY_MS
 
@@ -45,7 +45,7 @@ async def tell(stage: Stage) -> None:
     university = sessions[UNIVERSITY]
     people = await asyncio.gather(*map(patients, stage.sessions))
     with TemporaryDirectory() as folder:
-        shelves = [Shelf(Path(folder) / str(place)) for place in range(len(sessions))]
+        shelves = [AnswerStore(Path(folder) / str(place)) for place in range(len(sessions))]
 
         teller.heading("Questions that would identify a patient")
         teller.tell(
@@ -57,7 +57,12 @@ async def tell(stage: Stage) -> None:
         until_ms = await university.tip_ms() + MONTH_MS
         with stage.refusal("questions", show_detail=True):
             await client.open(
-                sessions[0], "Asthma, exactly", listed, until_ms, people[0], Shelf(Path(folder) / "none")
+                sessions[0],
+                "Asthma, exactly",
+                listed,
+                until_ms,
+                people[0],
+                AnswerStore(Path(folder) / "none"),
             )
 
         teller.heading("Four institutions answer without sharing any record")
@@ -91,10 +96,10 @@ async def tell(stage: Stage) -> None:
 async def _ask(
     sessions: list[Session],
     people: list[list[Row]],
-    shelves: list[Shelf],
+    shelves: list[AnswerStore],
     tables: list[Table],
     departs: int | None,
-) -> Asked:
+) -> InquiryReport:
     """Run one inquiry and return its results. The institution at index `departs` reveals a mismatching answer."""
     university = sessions[UNIVERSITY]
     inquiry = await client.ask(university, [one.id for one in tables], ASKED, COST)

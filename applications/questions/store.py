@@ -42,7 +42,7 @@ class Answer(msgspec.Struct, frozen=True):
     counts: list[int | None]
 
 
-class Shelf:
+class AnswerStore:
     """The folder that stores an institution's tables and committed answers."""
 
     def __init__(self, folder: Path) -> None:

@@ -23,7 +23,7 @@ from consilium.applications.register.formats import readers
 from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.operations import commitments, matching, queries
-from consilium.applications.register.operations.matching import Place
+from consilium.applications.register.operations.matching import VersionAssignment
 from consilium.applications.register.operations.publishing import TOGETHER_BYTES_MAX, Desk, submit
 from consilium.applications.register.operations.queries import find as find, look as look, read as read
 from consilium.client import Committed, RefusedByLedger, Session, registry
@@ -32,7 +32,7 @@ from consilium.ledger.api import Operation, Refused
 
 TOGETHER_MAX: Final = 12
 """The maximum number of registrations in one transaction."""
-OVERTAKEN: Final = frozenset({"documents.not_newer", "register.not_next"})
+CONFLICT_CODES: Final = frozenset({"documents.not_newer", "register.not_next"})
 """The error codes for a conflict with a concurrent submission by the same institution."""
 JSON: Final[MediaType] = "application/json"
 
@@ -104,10 +104,12 @@ async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, me
         if same := commitments.versions_of(known, content):
             return Taken(trial, same[0])
         version = known.trial.versions + 1
-        operations = await _said(Desk(session), trial, version, paper, content, media_type=media_type)
+        operations = await _version_operations(
+            Desk(session), trial, version, paper, content, media_type=media_type
+        )
         return Taken(trial, version, await submit(session, operations))
 
-    return await CONFLICT.call(attempt, *OVERTAKEN)
+    return await CONFLICT.call(attempt, *CONFLICT_CODES)
 
 
 async def commit(session: Session, paper: Paper, content: bytes, trial: bytes | None = None) -> Closed:
@@ -212,7 +214,7 @@ async def _enter_together(
     async def attempt() -> list[Taken]:
         places = await matching.places(session.rpc, session.identity, group, trial)
         desk = Desk(session)
-        found: list[Place | Refused] = []
+        found: list[VersionAssignment | Refused] = []
         operations: list[Operation] = []
         for one in group:
             try:
@@ -227,28 +229,30 @@ async def _enter_together(
         return [_taken(one, done) for one in found]
 
     try:
-        return await (CONFLICT.call(attempt, *OVERTAKEN) if len(group) == 1 else attempt())
+        return await (CONFLICT.call(attempt, *CONFLICT_CODES) if len(group) == 1 else attempt())
     except RefusedByLedger as refusal:
         if len(group) == 1:
             return [Taken(refusal=refusal)]
     return [each for one in group for each in await _enter_together(session, [one], trial)]
 
 
-def _taken(found: Place | Refused, done: Committed | None) -> Taken:
+def _taken(found: VersionAssignment | Refused, done: Committed | None) -> Taken:
     if isinstance(found, Refused):
         return Taken(refusal=found)
     return Taken(found.trial, found.version, done if found.is_new else None)
 
 
-async def _entered(desk: Desk, place: Place, found: Registration) -> list[Operation]:
+async def _entered(desk: Desk, place: VersionAssignment, found: Registration) -> list[Operation]:
     content = registration.written(found)
-    said = await _said(desk, place.trial, place.version, "registration", content, media_type=JSON)
+    said = await _version_operations(
+        desk, place.trial, place.version, "registration", content, media_type=JSON
+    )
     if place.numbers is None:
         return said
     return [registry.operation("register.enter", contract.Enter(place.trial, place.numbers)), *said]
 
 
-async def _said(
+async def _version_operations(
     desk: Desk, trial: bytes, version: int, paper: Paper, content: bytes, *, media_type: MediaType
 ) -> list[Operation]:
     """Build the operations that publish a document and record it as a version."""

@@ -329,7 +329,7 @@ def approvals_of(state: StateReader, trial: bytes, version: int) -> list[Approva
     return [] if known is None else known.approvals
 
 
-def under(state: StateReader, number: str) -> list[Namesake]:
+def trials_under(state: StateReader, number: str) -> list[Namesake]:
     """Return the trials under a registry number, in registration order."""
     known = NUMBERS.get(state, number_key(number))
     return [] if known is None else known.trials
@@ -354,7 +354,7 @@ def _enter(body: Enter, context: OperationContext) -> None:
     if len(numbers) > NUMBERS_MAX:
         raise TOO_MANY(f"a trial has at most {NUMBERS_MAX} numbers")
     for number in numbers[len(known.numbers) :]:
-        others = under(state, number)
+        others = trials_under(state, number)
         mine = sum(one.owner == owner for one in others)
         most = FURTHER_NAMESAKES_MAX if mine else NAMESAKES_MAX
         if len(others) >= most or mine >= NAMESAKES_OF_ONE_MAX:
@@ -369,15 +369,17 @@ def _amend(body: Amend, context: OperationContext) -> None:
     _own(body.trial, context)
     file = _file(body.document, body.paper, context)
     said = TrialVersion(body.paper, context.time_ms, None, body.document, file, None)
-    _say(body, said, AMENDED, context)
+    _append_version(body, said, AMENDED, context)
 
 
 def _commit(body: Commit, context: OperationContext) -> None:
     said = TrialVersion(body.paper, context.time_ms, body.commitment, None, None, None)
-    _say(body, said, COMMITTED, context)
+    _append_version(body, said, COMMITTED, context)
 
 
-def _say(body: Amend | Commit, said: TrialVersion, told: EventKind, context: OperationContext) -> None:
+def _append_version(
+    body: Amend | Commit, said: TrialVersion, told: EventKind, context: OperationContext
+) -> None:
     """Append the next version to a trial that the sender owns."""
     known = _own(body.trial, context)
     if body.version != known.versions + 1:

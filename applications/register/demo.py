@@ -87,4 +87,4 @@ def _registration(today: date, when: str, status: str = "NOT_YET_RECRUITING") ->
             "primaryOutcomes": [{"measure": "Distance walked in 6 minutes", "timeFrame": when}]
         },
     }
-    return registration.made({"protocolSection": value})
+    return registration.build_registration({"protocolSection": value})

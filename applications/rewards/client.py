@@ -21,8 +21,8 @@ from consilium.applications.rewards import contract
 from consilium.applications.rewards.errors import NO_BUDGET, WRONG_NUMBER
 from consilium.applications.rewards.model.codes import Member
 from consilium.applications.rewards.operations.queries import (
-    Found,
-    Seen,
+    ClaimableActivity,
+    ProgrammeDetails,
     earned as earned,
     members as members,
     membership as membership,
@@ -72,7 +72,7 @@ class NewReward:
     code: str
     link: str
     amount: int
-    programme: Found
+    programme: ProgrammeDetails
     done: Committed | None
 
 
@@ -176,7 +176,7 @@ def signed(
     chain_id: bytes,
     programme: bytes,
     currency: bytes,
-    seen: Seen,
+    seen: ClaimableActivity,
     time_ms: int,
 ) -> Signed:
     """Sign a reward claim and the creation of its voucher, with the member's key and the activity's key."""

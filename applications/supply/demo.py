@@ -11,8 +11,8 @@ from consilium.applications.supply import client
 from consilium.applications.supply.cli import context, output, selling
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.model.events import Commissioning, Receiving, Shipping
-from consilium.applications.supply.model.pack_receipts import Note
-from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.model.pack_receipts import PackReceipt
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows import inventory, recalls, typed_events
 from consilium.applications.supply.workflows.verify import verify
 from consilium.client import Session
@@ -33,13 +33,13 @@ class Trader(NamedTuple):
     """An institution's session and its local inventory database."""
 
     session: Session
-    book: Book
+    book: InventoryDatabase
 
 
 async def tell(stage: Stage) -> None:
     """Run the demo. Each step is printed after it has happened."""
     teller = stage.teller
-    async with demo_actors.temporary_stores(Book, len(stage.sessions)) as books:
+    async with demo_actors.temporary_stores(InventoryDatabase, len(stage.sessions)) as books:
         traders = [Trader(*pair) for pair in zip(stage.sessions, books, strict=True)]
         maker, linden, harbour, _ = traders
         teller.heading("A lot goes from its manufacturer to two pharmacies")
@@ -93,14 +93,16 @@ async def _deliver(traders: Sequence[Trader]) -> None:
     end_ms = now_ms + 365 * DAY_MS
     await client.accredit(agency.session, PREFIX, maker.session.identity, end_ms)
     last_day = (datetime.fromtimestamp(now_ms / 1000, UTC) + timedelta(days=DAYS)).date()
-    made = typed_events.told(Commissioning, _packs(SERIALS), now_ms, lot=LOT, last_day=last_day)
+    made = typed_events.manual_event(Commissioning, _packs(SERIALS), now_ms, lot=LOT, last_day=last_day)
     await context.record(maker.session, maker.book, made)
     for pharmacy, serials in ((linden, SERIALS[:2]), (harbour, SERIALS[2:])):
         gln = await typed_events.gln_of(maker.book, pharmacy.session.identity)
-        sent = typed_events.told(Shipping, _packs(serials), now_ms, receiver=gln)
+        sent = typed_events.manual_event(Shipping, _packs(serials), now_ms, receiver=gln)
         await context.record(maker.session, maker.book, sent)
         arrived = inventory.all_of(await inventory.coming(pharmacy.session, pharmacy.book))
-        await context.record(pharmacy.session, pharmacy.book, typed_events.told(Receiving, arrived, now_ms))
+        await context.record(
+            pharmacy.session, pharmacy.book, typed_events.manual_event(Receiving, arrived, now_ms)
+        )
 
 
 async def _ask(teller: Teller, who: Trader, serial: str, *, is_fine: bool) -> None:
@@ -110,13 +112,13 @@ async def _ask(teller: Teller, who: Trader, serial: str, *, is_fine: bool) -> No
     teller.answer(output.sentence(found), is_fine)
 
 
-async def _sell(pharmacy: Trader, serial: str) -> Note:
+async def _sell(pharmacy: Trader, serial: str) -> PackReceipt:
     sale = await selling.prepared(pharmacy.session, pharmacy.book, _packs([serial]))
     await sale.sell(pharmacy.session)
     return sale.notes[0]
 
 
-def _packs(serials: Sequence[str]) -> typed_events.Named:
+def _packs(serials: Sequence[str]) -> typed_events.ScannedGoods:
     return typed_events.named([_code(one) for one in serials])
 
 

@@ -50,8 +50,8 @@ from consilium.applications.trials.operations import (
     unblinded,
 )
 from consilium.applications.trials.operations.national_identifiers import Tagger
-from consilium.applications.trials.operations.recruiting import Invited
-from consilium.applications.trials.store import Asked, Batch, Book
+from consilium.applications.trials.operations.recruiting import PatientInvitation
+from consilium.applications.trials.store import Asked, Batch, SiteLog
 from consilium.client import (
     Carried,
     CertifiedState,
@@ -202,9 +202,9 @@ async def notify(session: Session, reaction: bytes, text: str) -> Committed:
     known = await session.state(data.REACTIONS, reaction)
     if known is None:
         raise trial.UNKNOWN(f"reaction {reaction.hex()}")
-    sealed = await _seal(session, [known.committee, known.owner], ReportText(text))
+    sealed = await _encrypt_for(session, [known.committee, known.owner], ReportText(text))
     body = data.Notify(reaction, letter_digest(sealed))
-    return await _tell(session, "notify", body, data.REACTION_LETTER, reaction, sealed)
+    return await _submit_with_private_data(session, "notify", body, data.REACTION_LETTER, reaction, sealed)
 
 
 # --- the ethics committee ---------------------------------------------------------------------------------------------
@@ -229,14 +229,14 @@ async def consent(session: Session, signed: Carried[participants.Consent]) -> Co
     Raises:
         Refused: `carried.*` or `trials.*`.
     """
-    await _rehearse(session, "consent", signed.body)
-    return await _hand_in(session, signed)
+    await _dry_run(session, "consent", signed.body)
+    return await _relay(session, signed)
 
 
 async def leave(session: Session, signed: Carried[participants.Leave]) -> Committed:
     """Relay a participant's signed withdrawal. Any network member can do this."""
-    await _rehearse(session, "leave", signed.body)
-    return await _hand_in(session, signed)
+    await _dry_run(session, "leave", signed.body)
+    return await _relay(session, signed)
 
 
 async def discharge(session: Session, participant: bytes) -> Committed:
@@ -264,7 +264,7 @@ async def enrol(
         made = await tag(one.trial)
     newest = max(1, known.course.protocols)  # if none is approved, the ledger reports that
     body = participants.Enrol(participant, protocol or known.course.protocol or newest, made)
-    await _rehearse(session, "enrol", body)
+    await _dry_run(session, "enrol", body)
     done = await _act(session, "enrol", body)
     if tag is not None and others:
         # The person may have been enrolled elsewhere concurrently. The later enrolment is withdrawn.
@@ -284,7 +284,7 @@ async def randomise(session: Session, participant: bytes, stratum: int = 0) -> C
     return await _act(session, "randomise", randomisation.Randomise(participant, stratum))
 
 
-async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
+async def record(session: Session, which: bytes, book: SiteLog) -> list[Committed]:
     """Submit the entries of a site's log that are not yet on the ledger. It is safe to retry after a failure.
 
     Raises:
@@ -321,12 +321,14 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
             sealed=letter_digest(batch.sealed),
         )
         place = which + session.identity + place_of(number)
-        done.append(await _tell(session, "record", body, data.DATA_LETTER, place, batch.sealed))
+        done.append(
+            await _submit_with_private_data(session, "record", body, data.DATA_LETTER, place, batch.sealed)
+        )
         entered = batch.entries
     return done
 
 
-async def _require_of(session: Session, which: bytes, book: Book, entered: int) -> None:
+async def _require_of(session: Session, which: bytes, book: SiteLog, entered: int) -> None:
     """Reject the log of another trial, which would disclose that trial's data to this sponsor."""
     ids = list({one.participant for one in book.entries[entered:]})
     for one in await session.states(participants.PARTICIPANTS, ids) if ids else ():
@@ -341,7 +343,7 @@ async def _batch(
     count = min(len(left), data.ENTRIES_MAX)
     while True:
         try:
-            sealed = await _seal(session, readers, DataText(tuple(left[:count])))
+            sealed = await _encrypt_for(session, readers, DataText(tuple(left[:count])))
         except ValueError:
             if count == 1:
                 raise
@@ -357,14 +359,16 @@ async def commit(session: Session, which: bytes) -> Committed:
     """Commit to a randomisation seed derived from the wallet, as one of the trial's two seed providers."""
     drawn = trial.drawing_of((await queries.look(session, which)).trial)
     seed = unblinded.own_seed(session.wallet, which)
-    sealed = await _seal(session, [drawn.keeper], SeedText(seed))
+    sealed = await _encrypt_for(session, [drawn.keeper], SeedText(seed))
     body = randomisation.Commit(which, sha256(seed).digest(), letter_digest(sealed))
-    return await _tell(session, "commit", body, randomisation.SEED_LETTER, which + session.identity, sealed)
+    return await _submit_with_private_data(
+        session, "commit", body, randomisation.SEED_LETTER, which + session.identity, sealed
+    )
 
 
 async def draw(session: Session, which: bytes) -> Committed:
     """Generate the allocation list from both seeds and commit to its root, as the unblinded statistician."""
-    await _rehearse(session, "draw", randomisation.Draw(which, bytes(32)))  # reports whose seed is missing
+    await _dry_run(session, "draw", randomisation.Draw(which, bytes(32)))  # reports whose seed is missing
     arms = await unblinded.own_list(session, which)
     return await _act(session, "draw", randomisation.Draw(which, arms.root))
 
@@ -382,9 +386,11 @@ async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) ->
     for who, one in (await queries.people(session, which)).items():
         if one.place is None or one.state == "left" or (one.sealed is not None and who not in again):
             continue
-        sealed = await _seal(session, [one.dispenser or one.site, desk], unblinded.told(arms, who, one))
+        sealed = await _encrypt_for(
+            session, [one.dispenser or one.site, desk], unblinded.allocation_of(arms, who, one)
+        )
         body = randomisation.Assign(who, letter_digest(sealed))
-        await _tell(session, "assign", body, participants.ASSIGNMENT, who, sealed)
+        await _submit_with_private_data(session, "assign", body, participants.ASSIGNMENT, who, sealed)
         told.append(who)
     return told
 
@@ -406,11 +412,11 @@ async def interim(session: Session, which: bytes) -> Committed:
     known = await queries.look(session, which)
     monitors = trial.drawing_of(known.trial).monitors
     arms = await unblinded.own_list(session, which)
-    text = unblinded.until_now(arms, await queries.people(session, which))
-    sealed = await _seal(session, [monitors], text)
+    text = unblinded.allocations_so_far(arms, await queries.people(session, which))
+    sealed = await _encrypt_for(session, [monitors], text)
     number = known.course.interims + 1
     body = randomisation.Interim(which, number, letter_digest(sealed))
-    return await _tell(
+    return await _submit_with_private_data(
         session, "interim", body, randomisation.INTERIM_LETTER, which + place_of(number), sealed
     )
 
@@ -424,7 +430,7 @@ async def reveal(session: Session, which: bytes, seeder: bytes | None = None) ->
     seed = unblinded.own_seed(session.wallet, which)
     if whose != session.identity:
         seed = await unblinded.sealed_seed(session, which, whose)
-    await _rehearse(session, "reveal", randomisation.Reveal(which, whose, seed))
+    await _dry_run(session, "reveal", randomisation.Reveal(which, whose, seed))
     return await _act(session, "reveal", randomisation.Reveal(which, whose, seed))
 
 
@@ -435,12 +441,12 @@ async def count(session: Session, document: bytes, patients: Sequence[bytes]) ->
     """Publish a lower bound on how many of these patients are eligible and consent to research, or 0 if under 11."""
     call = await recruiting.call_of(session, document)
     # fail before any chart is read
-    await _rehearse(session, "count", recruitment.Count(call.trial, document, 0))
-    least = recruitment.at_least(len(await recruiting.fitting_patients(session, call, patients)))
+    await _dry_run(session, "count", recruitment.Count(call.trial, document, 0))
+    least = recruitment.at_least(len(await recruiting.eligible_patients(session, call, patients)))
     return least, await _act(session, "count", recruitment.Count(call.trial, document, least))
 
 
-async def invite(session: Session, document: bytes, patients: Sequence[bytes], book: Book) -> int:
+async def invite(session: Session, document: bytes, patients: Sequence[bytes], book: SiteLog) -> int:
     """Invite the patients who are eligible, consent to research and have not been invited to this trial before.
 
     Returns their number, which is not disclosed to others. `book` is the trial's site log. A repeated call resumes
@@ -450,19 +456,19 @@ async def invite(session: Session, document: bytes, patients: Sequence[bytes], b
     await recruiting.send_last(session, call.trial, book)  # it may have been saved but not sent
     made = new_id()
     body = recruitment.Invite(made, call.trial, document, recruiting.opening_key(made).public, bytes(32))
-    await _rehearse(session, "invite", body)
+    await _dry_run(session, "invite", body)
     # Read every chart each time, because omitting a patient from the access requests would reveal their invitation.
-    before = recruiting.asked_before(book)
-    people = [one for one in await recruiting.fitting_patients(session, call, patients) if one not in before]
+    before = recruiting.already_invited(book)
+    people = [one for one in await recruiting.eligible_patients(session, call, patients) if one not in before]
     for start in range(0, len(people) or 1, recruiting.PLACES_MAX):
         part = people[start : start + recruiting.PLACES_MAX]
-        await book.ask(Asked(new_id(), document, await recruiting.letter_to(session, part), part))
+        await book.ask(Asked(new_id(), document, await recruiting.build_invitation(session, part), part))
         await recruiting.send_last(session, call.trial, book)
     return len(people)
 
 
 async def answer(
-    session: Session, invited: Invited, reach: str | None, site: bytes | None = None
+    session: Session, invited: PatientInvitation, reach: str | None, site: bytes | None = None
 ) -> Committed | None:
     """Accept an invitation with contact details in `reach`, replacing any earlier answer.
 
@@ -476,7 +482,7 @@ async def answer(
         told = invited.said.site
     else:
         told = await recruiting.site_for(session, invited.about, site)
-        sealed = await _seal(session, [told], ReachText(reach))
+        sealed = await _encrypt_for(session, [told], ReachText(reach))
     digest = None if sealed is None else letter_digest(sealed)
     body = recruitment.Answer(invited.id, told, own.signing.public, digest, carried.UNSIGNED)
     until_ms = await session.tip_ms() + DAY_MS
@@ -496,18 +502,18 @@ async def _act(session: Session, verb: str, body: codec.Wire) -> Committed:
     return await session.act(f"trials.{verb}", body, certified=True)
 
 
-async def _hand_in(session: Session, signed: Carried[Any]) -> Committed:
+async def _relay(session: Session, signed: Carried[Any]) -> Committed:
     done = await carried.hand_in(session, signed)
     return await session.rpc.wait(done.id, certified=True)
 
 
-async def _rehearse(session: Session, verb: str, body: codec.Wire) -> None:
+async def _dry_run(session: Session, verb: str, body: codec.Wire) -> None:
     """Dry-run an operation that carries personal data or a seed, because a rejected transaction stays in the chain."""
     operations = [registry.operation(f"trials.{verb}", body)]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
 
 
-async def _tell(
+async def _submit_with_private_data(
     session: Session, verb: str, body: codec.Wire, kind: Any, place: bytes, sealed: bytes
 ) -> Committed:
     """Submit an operation and then store the private data that it refers to."""
@@ -516,7 +522,7 @@ async def _tell(
     return done
 
 
-async def _seal(session: Session, readers: Sequence[bytes], text: codec.Wire) -> bytes:
+async def _encrypt_for(session: Session, readers: Sequence[bytes], text: codec.Wire) -> bytes:
     """Encrypt private data for these readers. Raises ValueError if it is too large."""
     found = [await session.identity_of(one) for one in dict.fromkeys(readers)]
     return await asyncio.to_thread(seal, [one.encryption_key for one in found], text)

@@ -14,9 +14,9 @@ from consilium.applications.trials.contract.participants import Consent
 from consilium.applications.trials.contract.trial import Design, Drawing
 from consilium.applications.trials.formats.randomisation_file import letters
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.model.participant_key import Slip
+from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.applications.trials.operations import data_entry, emergency, results, unblinded
-from consilium.applications.trials.store import Book, Person
+from consilium.applications.trials.store import Person, SiteLog
 from consilium.client import Carried, Session
 from consilium.contracts.api import DAY_MS
 
@@ -47,7 +47,7 @@ async def tell(stage: Stage) -> None:
     teller.tell("That consent was rejected because the ethics committee has not approved its form.")
 
     with tempfile.TemporaryDirectory() as folder:
-        async with Book(Path(folder) / "north.book") as book:
+        async with SiteLog(Path(folder) / "north.book") as book:
             slips = await _enrol(stage, trial, book)
             await _night(stage, trial, slips, Path(folder) / "desk")
             await _leave(stage, book, slips)
@@ -88,7 +88,7 @@ async def _begin(sessions: Sequence[Session]) -> bytes:
     return trial
 
 
-async def _enrol(stage: Stage, trial: bytes, book: Book) -> dict[str, Slip]:
+async def _enrol(stage: Stage, trial: bytes, book: SiteLog) -> dict[str, ParticipantKey]:
     site, keeper = stage.sessions[SITE], stage.sessions[KEEPER]
     stage.teller.heading("Four people take part")
     slips = {name: participant_key.new() for name in PAIN}
@@ -108,7 +108,7 @@ async def _enrol(stage: Stage, trial: bytes, book: Book) -> dict[str, Slip]:
     return slips
 
 
-async def _night(stage: Stage, trial: bytes, slips: dict[str, Slip], folder: Path) -> None:
+async def _night(stage: Stage, trial: bytes, slips: dict[str, ParticipantKey], folder: Path) -> None:
     keeper = stage.sessions[KEEPER]
     stage.teller.heading("An emergency at night")
     await emergency.stock(keeper, trial, folder)
@@ -131,7 +131,7 @@ async def _night(stage: Stage, trial: bytes, slips: dict[str, Slip], folder: Pat
     )
 
 
-async def _leave(stage: Stage, book: Book, slips: dict[str, Slip]) -> None:
+async def _leave(stage: Stage, book: SiteLog, slips: dict[str, ParticipantKey]) -> None:
     site, committee = stage.sessions[SITE], stage.sessions[COMMITTEE]
     stage.teller.heading("Dan withdraws")
     until_ms = await committee.tip_ms() + DAY_MS
@@ -148,6 +148,6 @@ async def _leave(stage: Stage, book: Book, slips: dict[str, Slip]) -> None:
     stage.teller.tell("A correction needs a reason, and the earlier value stays in the audit trail.")
 
 
-async def _consent(site: Session, own: Slip, trial: bytes, form: int = 1) -> Carried[Consent]:
+async def _consent(site: Session, own: ParticipantKey, trial: bytes, form: int = 1) -> Carried[Consent]:
     until_ms = await site.tip_ms() + DAY_MS
     return own.consent(site.chain_id, trial, site.identity, form, until_ms=until_ms)

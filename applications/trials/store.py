@@ -24,7 +24,7 @@ from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.private_data import Entry, require_text
 from consilium.ledger.api import Refused, codec
 
-BOOK_BYTES_MAX: Final = 256 * 1024 * 1024
+SITE_LOG_BYTES_MAX: Final = 256 * 1024 * 1024
 NAME_CHARS_MAX: Final = 200
 
 
@@ -60,7 +60,7 @@ class _Line(msgspec.Struct, frozen=True, omit_defaults=True):
     asked: Asked | None = None
 
 
-class Book:
+class SiteLog:
     """A site's open log file and its contents.
 
     `people` is keyed by id and `batches` by number. `entries` and `asked` (invitations) are in order. `standing`
@@ -78,7 +78,7 @@ class Book:
         self._file: IO[bytes] | None = None
         self._writing: Final = asyncio.Lock()
 
-    async def __aenter__(self) -> Book:
+    async def __aenter__(self) -> SiteLog:
         """Open, lock and load the log. Raises `trials.bad_book` if it is in use or damaged."""
         if await LOCAL_WAIT.poll(lambda: asyncio.to_thread(self._open)):
             return self
@@ -144,10 +144,10 @@ class Book:
         except BlockingIOError:
             file.close()
             return False
-        raw = file.read(BOOK_BYTES_MAX + 1)
-        if len(raw) > BOOK_BYTES_MAX:
+        raw = file.read(SITE_LOG_BYTES_MAX + 1)
+        if len(raw) > SITE_LOG_BYTES_MAX:
             file.close()
-            raise BAD_BOOK(f"{self.path} has more than {BOOK_BYTES_MAX} bytes")
+            raise BAD_BOOK(f"{self.path} has more than {SITE_LOG_BYTES_MAX} bytes")
         whole = raw.rfind(b"\n") + 1
         for number, line in enumerate(raw[:whole].splitlines(), start=1):
             try:
@@ -171,7 +171,7 @@ class Book:
         if line.person is not None:
             self._meet(line.person)
         if line.entry is not None:
-            self._stand(codec.decode(line.entry, Entry, BOOK_BYTES_MAX))
+            self._stand(codec.decode(line.entry, Entry, SITE_LOG_BYTES_MAX))
         if line.batch is not None:
             self.batches[line.batch.number] = line.batch
         if line.asked is not None:

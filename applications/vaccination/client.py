@@ -28,7 +28,7 @@ from consilium.client import CertifiedState, Committed, RefusedByLedger, Session
 from consilium.contracts.api import about_key
 from consilium.ledger.api import InvariantBroken, Refused, SigningKey, Tag, codec
 
-AT_ONCE: Final = 16
+CONCURRENT_CERTIFICATES: Final = 16
 """The number of certificates that are issued concurrently."""
 FIRST_ZONE: Final = timedelta(hours=14)
 """The UTC offset of the earliest time zone."""
@@ -64,7 +64,7 @@ async def permit(session: Session, institution: bytes, called: str, until_ms: in
 
 async def certify(session: Session, one: Vaccination) -> Issued:
     """Certify a vaccination, as the institution that gave it. Raises `vaccination.*` errors."""
-    entry.require_sound(one, await last_day(session))
+    entry.require_plausible(one, await last_day(session))
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
     known = await session.state(contract.CERTIFICATES, session.identity, key)
@@ -91,7 +91,7 @@ async def certify_all(session: Session, several: Sequence[Vaccination]) -> Async
     """
     first: dict[bytes, int] = {}
     for place, one in enumerate(several):
-        first.setdefault(entry.sameness(one) if one.codes else place.to_bytes(8, "big"), place)
+        first.setdefault(entry.identity_digest(one) if one.codes else place.to_bytes(8, "big"), place)
     waiting = list(first.values())
     random.SystemRandom().shuffle(waiting)
     again = sorted(set(range(len(several))) - set(waiting))
@@ -102,7 +102,7 @@ async def certify_all(session: Session, several: Sequence[Vaccination]) -> Async
 
 async def correct(session: Session, old: bytes, one: Vaccination) -> Issued:
     """Replace the certificate whose key is `old` with a corrected one. Raises `vaccination.*` errors."""
-    entry.require_sound(one, await last_day(session))
+    entry.require_plausible(one, await last_day(session))
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
     known = await session.state(contract.CERTIFICATES, session.identity, key)
@@ -147,7 +147,7 @@ async def refresh(session: Session, shown: Certificate) -> Certificate:
 def secret_of(session: Session, one: Vaccination) -> bytes:
     """Derive the 32-byte secret of a vaccination's certificate, which only its institution and its holder know."""
     wallet = session.wallet
-    return bytes(_SECRET.digest(wallet.point_secret, session.chain_id, entry.sameness(one)))
+    return bytes(_SECRET.digest(wallet.point_secret, session.chain_id, entry.identity_digest(one)))
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -169,7 +169,10 @@ async def _outcome(session: Session, one: Vaccination, place: int) -> Outcome:
 
 
 def _in_groups(places: Sequence[int]) -> list[Sequence[int]]:
-    return [places[start : start + AT_ONCE] for start in range(0, len(places), AT_ONCE)]
+    return [
+        places[start : start + CONCURRENT_CERTIFICATES]
+        for start in range(0, len(places), CONCURRENT_CERTIFICATES)
+    ]
 
 
 def _is_the_same(known: contract.Certificate, root: bytes) -> bool:
@@ -196,6 +199,6 @@ async def _proof(session: Session, key: bytes, root: bytes, done: Committed | No
     events = await session.rpc.events(kinds=[contract.CHANGED.name], subject=about_key(key))
     for told in reversed(events):
         receipt = await session.rpc.verdict_receipt(told.event.transaction)
-        if verification.is_of(receipt, session.genesis, session.identity, root):
+        if verification.proves_certification(receipt, session.genesis, session.identity, root):
             return receipt
     raise NOT_PROVED("this node no longer has the certification's history: use another node")

@@ -25,16 +25,16 @@ from consilium.applications.visit import contract
 from consilium.applications.visit.errors import BAD_LETTER, NOT_PAID
 from consilium.applications.visit.model import booking_note, booking_token
 from consilium.applications.visit.model.booking_note import Letter as Letter
-from consilium.applications.visit.model.booking_token import Slip as Slip
-from consilium.applications.visit.model.session_key import desk_of as desk_of
+from consilium.applications.visit.model.booking_token import BookingToken as BookingToken
+from consilium.applications.visit.model.session_key import derive_session_key as derive_session_key
 from consilium.applications.visit.operations.queries import (
     DAYS_MAX,
-    Found as Found,
-    Hours as Hours,
+    ListedOffer as ListedOffer,
+    VisitDetails as VisitDetails,
     ended as ended,
     form_of as form_of,
     hours as hours,
-    look as look,
+    load_visits as load_visits,
     obstacles as obstacles,
     show as show,
     visits as visits,
@@ -99,13 +99,13 @@ async def offer(
     """Offer a practitioner's slots as a clinic, and return the offer's id and the transaction.
 
     `practitioner` must hold the licence's key. `who` is the identity that the key signs for, if not the wallet's
-    own. `desk_of` derives the offer's session key.
+    own. `derive_session_key` derives the offer's session key.
     """
     identifier = new_id()
     plain = contract.Offer(
         offer=identifier,
         licence=licence,
-        desk=desk_of(practitioner, session.chain_id, identifier).public,
+        desk=derive_session_key(practitioner, session.chain_id, identifier).public,
         from_ms=from_ms,
         minutes=minutes,
         places=places,
@@ -143,15 +143,15 @@ async def clear(session: Session, *ids: bytes) -> Committed:
 
 async def book(
     session: Session,
-    found: Hours,
+    found: ListedOffer,
     place: int,
     written: Letter,
     *,
     region: str,
     voucher: str | None = None,
     payer: bytes | None = None,
-    own: Slip | None = None,
-) -> Slip:
+    own: BookingToken | None = None,
+) -> BookingToken:
     """Book a slot for a patient who will be in `region`, and return the token that authorises all their later steps.
 
     The fee is held from `voucher`, unless `payer` has already put it in escrow. Pass a saved token as `own` to
@@ -162,7 +162,7 @@ async def book(
     if before is not None:
         if (before.offer, before.place) != (found.id, place):
             raise contract.SLIP_USED(made.visit.hex())
-        await write_again(session, Found(made.visit, before, found.offer), written, made)
+        await write_again(session, VisitDetails(made.visit, before, found.offer), written, made)
         return made
     known = await session.identity_of(clinic)
     sealed = booking_note.seal(written, made, known.encryption_key)
@@ -185,7 +185,7 @@ async def book(
     return made
 
 
-async def write_again(session: Session, found: Found, written: Letter, own: Slip) -> None:
+async def write_again(session: Session, found: VisitDetails, written: Letter, own: BookingToken) -> None:
     """Resend the booking note of a visit after an interrupted booking. Raises `visit.bad_letter` if it differs."""
     known = await session.identity_of(found.visit.clinic)
     sealed = booking_note.seal(written, own, known.encryption_key)
@@ -195,7 +195,7 @@ async def write_again(session: Session, found: Found, written: Letter, own: Slip
 
 
 async def _pledged(
-    session: Session, found: Hours, place: int, own: Slip, voucher: str | None, soon: int
+    session: Session, found: ListedOffer, place: int, own: BookingToken, voucher: str | None, soon: int
 ) -> Carried[Any]:
     """Sign the operation that holds the fee from a voucher, which precedes the booking. Raises `visit.not_paid`."""
     until_ms = contract.pledged_until_ms(found.begins_ms(place + 1))
@@ -215,7 +215,7 @@ async def _pledged(
     return signed
 
 
-async def read_letter(session: Session, found: Found, own: Slip | None = None) -> Letter:
+async def read_letter(session: Session, found: VisitDetails, own: BookingToken | None = None) -> Letter:
     """Fetch and decrypt a booking note, as the clinic or with the token. Raises `letters.*` or `visit.bad_letter`."""
     key = None if own is None else own.signing
     sealed = await private_data.fetch(
@@ -227,7 +227,7 @@ async def read_letter(session: Session, found: Found, own: Slip | None = None) -
 
 
 async def letters_of(
-    session: Session, found: Sequence[Found], own: Slip | None = None
+    session: Session, found: Sequence[VisitDetails], own: BookingToken | None = None
 ) -> dict[bytes, Letter]:
     """Return booking notes by visit id, as the clinic or with a token.
 
@@ -235,7 +235,7 @@ async def letters_of(
     """
     turn = asyncio.Semaphore(READ_AT_ONCE)
 
-    async def read(one: Found) -> tuple[bytes, Letter | None]:
+    async def read(one: VisitDetails) -> tuple[bytes, Letter | None]:
         async with turn:
             try:
                 return one.id, await read_letter(session, one, own)
@@ -252,21 +252,27 @@ async def letters_of(
 
 
 async def join(
-    session: Session, who: Slip | SigningKey, *, visit: bytes | None = None, agreed: bytes | None = None
+    session: Session,
+    who: BookingToken | SigningKey,
+    *,
+    visit: bytes | None = None,
+    agreed: bytes | None = None,
 ) -> Committed:
     """Check in to a visit: as the patient with the token, or as the clinician with the session key and visit id.
 
     A patient thereby agrees to the clinic's consent form. `agreed` is the form that they read, by default the
     current one.
     """
-    named = who.visit if isinstance(who, Slip) else visit
+    named = who.visit if isinstance(who, BookingToken) else visit
     if named is None:
         raise contract.UNKNOWN("a clinician must give the visit's id")
     found = await show(session, named)
     read = agreed or await form_of(session, found.visit.clinic)
-    side: contract.Side = "patient" if isinstance(who, Slip) else "clinician"
+    side: contract.Side = "patient" if isinstance(who, BookingToken) else "clinician"
     body = contract.Join(named, side, read, carried.UNSIGNED)
-    return await _say(session, who.signing if isinstance(who, Slip) else who, "visit.join", body, found)
+    return await _sign_and_relay(
+        session, who.signing if isinstance(who, BookingToken) else who, "visit.join", body, found
+    )
 
 
 async def end(
@@ -302,40 +308,42 @@ async def end_signed(
     operations = [registry.operation("visit.end", said)]
     if confirmed is not None:
         operations.append(registry.operation("visit.confirm", confirmed))
-    acts: list[Act] = [partial(_tried, operations=operations), *with_]
+    acts: list[Act] = [partial(_dry_run_and_submit, operations=operations), *with_]
     if said.missed or confirmed is not None:
         acts.insert(1, _collecting(said.visit))
     return await _together(session, *acts)
 
 
-def confirming(session: Session, own: Slip, not_after_ms: int) -> Carried[contract.Confirm]:
+def confirming(session: Session, own: BookingToken, not_after_ms: int) -> Carried[contract.Confirm]:
     """Sign a patient's confirmation that the visit took place, for the clinic to submit with `end`."""
     body = contract.Confirm(own.visit, carried.UNSIGNED)
     return _signed(session, own.signing, "visit.confirm", body, not_after_ms, None)
 
 
-async def confirm(session: Session, own: Slip) -> Committed:
+async def confirm(session: Session, own: BookingToken) -> Committed:
     """Confirm as the patient, after the visit has ended, that it took place."""
     body = contract.Confirm(own.visit, carried.UNSIGNED)
-    return await _say(session, own.signing, "visit.confirm", body, await show(session, own.visit))
+    return await _sign_and_relay(session, own.signing, "visit.confirm", body, await show(session, own.visit))
 
 
-async def object(session: Session, own: Slip) -> Committed:  # named after its operation
+async def object(session: Session, own: BookingToken) -> Committed:  # named after its operation
     """Dispute as the patient, within a day, that the visit took place. No fee is then owed."""
     body = contract.Object(own.visit, carried.UNSIGNED)
-    return await _say(session, own.signing, "visit.object", body, await show(session, own.visit))
+    return await _sign_and_relay(session, own.signing, "visit.object", body, await show(session, own.visit))
 
 
-async def cancel(session: Session, who: Slip | bytes) -> Committed:
+async def cancel(session: Session, who: BookingToken | bytes) -> Committed:
     """Cancel a visit: as the patient with the token before it begins, or as the clinic by its id.
 
     If the clinic cancels, no fee is owed and the escrow is refunded immediately.
     """
-    if isinstance(who, Slip):
+    if isinstance(who, BookingToken):
         body = contract.Cancel(who.visit, carried.UNSIGNED)
-        return await _say(session, who.signing, "visit.cancel", body, await show(session, who.visit))
+        return await _sign_and_relay(
+            session, who.signing, "visit.cancel", body, await show(session, who.visit)
+        )
     cancelling = [registry.operation("visit.cancel", contract.Cancel(who, None))]
-    return await _together(session, partial(_tried, operations=cancelling), _waiving(who))
+    return await _together(session, partial(_dry_run_and_submit, operations=cancelling), _waiving(who))
 
 
 async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -> Committed:
@@ -344,11 +352,11 @@ async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -
     `with_` are further calls for the same transaction, such as a claim.
     """
     settling = [registry.operation("visit.settle", contract.Settle(visit))]
-    acts: list[Act] = [partial(_tried, operations=settling), _collecting(visit), *with_]
+    acts: list[Act] = [partial(_dry_run_and_submit, operations=settling), _collecting(visit), *with_]
     return await _together(session, *acts)
 
 
-async def tidy(session: Session) -> list[Found]:
+async def tidy(session: Session) -> list[VisitDetails]:
     """Settle or refund a clinic's visits of the past two and next six weeks, wherever possible.
 
     Returns the affected visits in their previous state.
@@ -359,7 +367,7 @@ async def tidy(session: Session) -> list[Found]:
     return [one for one in found if await tidy_one(session, one, time_ms)]
 
 
-async def tidy_one(session: Session, found: Found, time_ms: int) -> bool:
+async def tidy_one(session: Session, found: VisitDetails, time_ms: int) -> bool:
     """Settle or refund one visit as of a block time, and return whether there was anything to do."""
     follows = found.follows(time_ms)
     if follows == "settle":
@@ -367,11 +375,11 @@ async def tidy_one(session: Session, found: Found, time_ms: int) -> bool:
     elif follows == "free" and found.visit.state == "booked":
         await cancel(session, found.id)
     else:
-        return await _moved(session, found)
+        return await _release_escrow(session, found)
     return True
 
 
-async def _moved(session: Session, found: Found) -> bool:
+async def _release_escrow(session: Session, found: VisitDetails) -> bool:
     """Collect or refund any fee still in escrow for a settled or cancelled visit, and return whether there was one."""
     if found.offer is None or not found.offer.fee:
         return False
@@ -412,7 +420,9 @@ def _signed(
     return carried.sign(key, session.chain_id, name, body, not_after_ms=not_after_ms, carrier=carrier)
 
 
-async def _say(session: Session, key: SigningKey, name: str, body: Any, found: Found) -> Committed:
+async def _sign_and_relay(
+    session: Session, key: SigningKey, name: str, body: Any, found: VisitDetails
+) -> Committed:
     """Sign an operation with a patient's or clinician's key, and relay it through the clinic or else this node.
 
     The fallback stops a clinic from preventing a patient from joining or objecting.
@@ -433,10 +443,10 @@ async def _carried(
 
 
 async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
-    return await _tried(session, [registry.operation(name, body)])
+    return await _dry_run_and_submit(session, [registry.operation(name, body)])
 
 
-async def _tried(session: Session, operations: Sequence[Operation]) -> Committed:
+async def _dry_run_and_submit(session: Session, operations: Sequence[Operation]) -> Committed:
     """Dry-run operations and then submit them, because a rejected transaction stays in the chain permanently."""
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await _next_block_ms(session))
     return await session.submit(operations, certified=True)

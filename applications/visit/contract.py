@@ -505,7 +505,7 @@ def may_see(state: StateReader, practitioner: bytes, region: str, time_ms: int) 
     return False
 
 
-def require_able(state: StateReader, offer: Offered, region: str, time_ms: int) -> None:
+def require_authorised(state: StateReader, offer: Offered, region: str, time_ms: int) -> None:
     """Raise `visit.not_licensed` or `visit.not_permitted` unless the clinician may see a patient there at `time_ms`."""
     problem = identity.standing(state, offer.practitioner) or credentials.problem_of(
         state, offer.licence, offer.practitioner, credentials.LICENCE, time_ms
@@ -651,7 +651,7 @@ def _book(body: Book, context: OperationContext) -> None:
     if context.time_ms >= from_ms:
         raise BEGUN(f"at {from_ms} ms")
     require_form(state, offer.clinic, body.form)
-    require_able(state, offer, body.region, until_ms - 1)
+    require_authorised(state, offer, body.region, until_ms - 1)
     _require_pledged(body, visit, offer, until_ms, context)
     booked = Visit(
         state="booked",
@@ -700,7 +700,7 @@ def _require_pledged(
 def _join(body: Join, context: OperationContext) -> None:
     visit = _known(body.visit, context)
     is_patient = body.side == "patient"
-    _require_word(body, "visit.join", visit.key if is_patient else visit.desk, context)
+    _require_signature(body, "visit.join", visit.key if is_patient else visit.desk, context)
     if visit.state != "booked" or context.time_ms >= visit.until_ms:
         raise CLOSED(f"{STATES[visit.state]}; its time ends at {visit.until_ms} ms")
     if context.time_ms < visit.opens_ms:
@@ -708,7 +708,7 @@ def _join(body: Join, context: OperationContext) -> None:
     if (visit.patient_ms if is_patient else visit.clinician_ms) is not None:
         return
     require_form(context.state, visit.clinic, body.form)
-    require_able(context.state, _offer_of(visit, context), visit.region, context.time_ms)
+    require_authorised(context.state, _offer_of(visit, context), visit.region, context.time_ms)
     if is_patient:
         joined = msgspec.structs.replace(visit, patient_ms=context.time_ms, form=body.form)
     else:
@@ -718,7 +718,7 @@ def _join(body: Join, context: OperationContext) -> None:
 
 def _end(body: End, context: OperationContext) -> None:
     visit = _own(body.visit, context)
-    _require_word(body, "visit.end", visit.desk, context)
+    _require_signature(body, "visit.end", visit.desk, context)
     if visit.state != "booked" or context.time_ms >= visit.until_ms + SAY_MS:
         raise CLOSED(f"{STATES[visit.state]}; its time ends at {visit.until_ms} ms")
     if body.missed:
@@ -745,14 +745,14 @@ def _require_missed(visit: Visit, context: OperationContext) -> None:
 def _require_open_to_patient(visit: Visit, context: OperationContext) -> None:
     """Check that the patient could join. An invalid licence or permit, or a changed form, is not their absence."""
     require_form(context.state, visit.clinic, visit.form)
-    require_able(
+    require_authorised(
         context.state, _offer_of(visit, context), visit.region, min(context.time_ms, visit.until_ms - 1)
     )
 
 
 def _confirm(body: Confirm, context: OperationContext) -> None:
     visit = _known(body.visit, context)
-    _require_word(body, "visit.confirm", visit.key, context)
+    _require_signature(body, "visit.confirm", visit.key, context)
     if visit.state not in ("disputed", "ended") or context.time_ms >= pledged_until_ms(visit.until_ms):
         raise CLOSED(STATES[visit.state])
     _finish(body.visit, visit, "kept", context)
@@ -760,7 +760,7 @@ def _confirm(body: Confirm, context: OperationContext) -> None:
 
 def _object(body: Object, context: OperationContext) -> None:
     visit = _known(body.visit, context)
-    _require_word(body, "visit.object", visit.key, context)
+    _require_signature(body, "visit.object", visit.key, context)
     if visit.state != "ended" or visit.said_ms is None:
         raise CLOSED(STATES[visit.state])
     if context.time_ms >= visit.said_ms + OBJECT_MS:
@@ -791,7 +791,7 @@ def _cancel(body: Cancel, context: OperationContext) -> None:
         if visit.state not in ("booked", "disputed", "ended"):
             raise CLOSED(STATES[visit.state])
     else:
-        _require_word(body, "visit.cancel", visit.key, context)
+        _require_signature(body, "visit.cancel", visit.key, context)
         if visit.state != "booked":
             raise CLOSED(STATES[visit.state])
         if context.time_ms >= visit.from_ms:
@@ -877,7 +877,7 @@ def _own(identifier: bytes, context: OperationContext) -> Visit:
     return visit
 
 
-def _require_word(
+def _require_signature(
     body: Join | End | Confirm | Object | Cancel, operation: str, key: bytes, context: OperationContext
 ) -> None:
     """Verify a relayed signature. No replay record is needed, because the visit's states allow each step only once."""

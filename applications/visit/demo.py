@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 from consilium.appkit import DOCTOR, PATIENT, Stage, demo_actors, format_local_time as written, plugins
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import parsers
-from consilium.applications.visit.client import Hours, Letter, Slip, desk_of
+from consilium.applications.visit.client import BookingToken, Letter, ListedOffer, derive_session_key
 from consilium.client import Session, Wallet, credentials, published_documents as documents
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
@@ -64,7 +64,7 @@ async def tell(stage: Stage) -> None:
     )
 
     teller.heading("Signed attendance decides whether the fee is owed")
-    desk = desk_of(doctor.wallet, hill.chain_id, hours.id)
+    desk = derive_session_key(doctor.wallet, hill.chain_id, hours.id)
     await client.join(home, own)
     teller.tell(
         f"She joins, and thereby agrees to the clinic's consent form. {DOCTOR} has not joined, but tries to "
@@ -78,7 +78,7 @@ async def tell(stage: Stage) -> None:
     await _left(stage, home, voucher, f"{FEE} went to {INSTITUTIONS[HILL]} in the same transaction.")
 
     teller.heading("If the clinic cancels, there is no charge")
-    second: Slip = await client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher)
+    second: BookingToken = await client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher)
     await _left(stage, home, voucher, "She books again, and another 40 euros are held.")
     await client.cancel(hill, second.visit)
     await _left(stage, home, voucher, "The clinic cancels, and the money is refunded.")
@@ -92,13 +92,13 @@ async def _licensed(clinic: Session, board: Session) -> Doctor:
     return Doctor(wallet, licence)
 
 
-async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) -> Hours:
+async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) -> ListedOffer:
     fee = await parsers.fee(clinic, FEE, 0)
     made, _ = await client.offer(clinic, *doctor, begins_ms, minutes=MINUTES, places=3, fee=fee)
     offered = await clinic.state(contract.OFFERS, made)
     if offered is None:
         raise Refused("demo.failed", "the offer was not found")
-    return Hours(made, offered)
+    return ListedOffer(made, offered)
 
 
 async def _left(stage: Stage, home: Session, voucher: str, what: str) -> None:

@@ -109,7 +109,7 @@ async def end(desk: Desk, asked: Ending) -> Done:
 
 async def comes(desk: Desk, asked: OfVisits) -> list[Comes]:
     """Return the booking details of these visits, in request order."""
-    found = await client.look(desk.session, [bytes.fromhex(visit) for visit in asked.visits])
+    found = await client.load_visits(desk.session, [bytes.fromhex(visit) for visit in asked.visits])
     for one in found:
         _require_own(desk, one.offer)
     letters = await client.letters_of(desk.session, found)
@@ -132,7 +132,7 @@ def _comes(visit: bytes, wrote: client.Letter | None) -> Comes:
     return Comes(visit.hex(), wrote.name, wrote.born, wrote.contact, wrote.reason, patient)
 
 
-async def _own_visit(desk: Desk, identifier: bytes) -> client.Found:
+async def _own_visit(desk: Desk, identifier: bytes) -> client.VisitDetails:
     """Return a visit after checking that it belongs to the logged-in clinician."""
     found = await client.show(desk.session, identifier)
     _require_own(desk, found.offer)

@@ -22,7 +22,7 @@ from consilium.appkit.cli.output import Answer, Report, error_value, example, ta
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, onlooker, person, signed
-from consilium.cli.context.display_names import get_to_know
+from consilium.cli.context.display_names import load_display_names
 from consilium.client.documents import accounting_files
 from consilium.client.operations.charts import accounting_export, disclosures, own_records
 from consilium.client.operations.charts.disclosures import PROOF_BYTES_MAX, Accounting
@@ -31,7 +31,7 @@ from consilium.client.operations.network.history import AccessLine, accesses_of
 from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
-from consilium.contracts.words import BASES
+from consilium.contracts.descriptions import BASES
 from consilium.gateway.consent import audit_events
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -91,7 +91,7 @@ async def log(
     """
     await require_known(session.rpc, subject)
     lines = await accesses_of(session.rpc, subject)
-    await get_to_know(session, subject, {line.reader for line in lines})
+    await load_display_names(session, subject, {line.reader for line in lines})
     rows = [
         (
             when(line.time_ms),
@@ -218,7 +218,7 @@ async def show_accounting(
     if form is None and not report.as_json:
         people = {str(row["person"]) for row in accounting_export.rows(found)}
         people |= {one["reader"] for one in readings.get("own_readings") or ()}
-        await get_to_know(session, whose, [bytes.fromhex(one) for one in people if one])
+        await load_display_names(session, whose, [bytes.fromhex(one) for one in people if one])
     shown = _table(found) if form is None else Verbatim(_rendered(found, form).decode())
     rows = readings.pop("rows", None)
     return Answer({**_value(found, out), **readings}, Group(shown, rows) if rows and form is None else shown)

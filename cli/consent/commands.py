@@ -16,9 +16,15 @@ from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import option, variant
 from consilium.appkit.cli.signing import Made, person, signed, unsigned
 from consilium.cli.consent import fhir_files
-from consilium.cli.consent.conditions import Asked, Limits, keepers, report_undelivered, require_institutions
-from consilium.cli.consent.linked_denials import LinkedAccount, kept_in_step
-from consilium.cli.consent.options import CheckOption, Knowing
+from consilium.cli.consent.conditions import (
+    ConsentRestrictions,
+    Limits,
+    custodian_clients,
+    report_undelivered,
+    require_institutions,
+)
+from consilium.cli.consent.linked_denials import LinkedAccount, sync_linked_accounts
+from consilium.cli.consent.options import CategoryWallet, CheckOption
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.network.history import ConsentLine, consents_of
 from consilium.client.operations.records import records
@@ -122,9 +128,9 @@ async def grant(
         option("--transferable", "Allow the grantee to delegate the consent one level (`delegation pass`)."),
     ] = False,
     classes: Annotated[Sequence[int] | None, Made(_chosen_classes)] = (GENERAL,),
-    knowing: Knowing = None,
+    knowing: CategoryWallet = None,
     linked: LinkedAccount = None,
-    limits: Limits = Asked(),  # noqa: B008
+    limits: Limits = ConsentRestrictions(),  # noqa: B008
     custodian: options.Custodian = None,
     check: CheckOption = False,
     *,
@@ -164,7 +170,7 @@ async def grant(
         return Answer({"says": told, "classes": named}, " ".join(told))
     report.note(naming.current().readable(" ".join(told)))
     missing: list[bytes] = []
-    async with keepers(session, custodian if conditions else None) as vaults:
+    async with custodian_clients(session, custodian if conditions else None) as vaults:
         consent, done = await consenting.grant_provisions(
             session,
             [provision],
@@ -174,7 +180,7 @@ async def grant(
             on_undelivered=missing.extend,
         )
     undelivered = report_undelivered(report, missing)
-    in_step = await kept_in_step(session, linked, report) if deny else []
+    in_step = await sync_linked_accounts(session, linked, report) if deny else []
     return Answer(
         {
             "consent": consent.hex(),
@@ -208,7 +214,7 @@ async def revoke(
 ) -> Answer:
     """Revoke a consent. From that block on, it authorises no access and no release of records."""
     done = await consenting.revoke(session, consent)
-    in_step = await kept_in_step(session, linked, report)
+    in_step = await sync_linked_accounts(session, linked, report)
     return Answer(
         {
             "consent": consent.hex(),

@@ -27,7 +27,7 @@ from consilium.ledger.errors import Refused
 _REFERENCE: Final = re.compile(r"(?:https?://.+|urn:.+|[A-Z][A-Za-z]+/[A-Za-z0-9.-]{1,64})")
 
 
-class Asked(NamedTuple):
+class ConsentRestrictions(NamedTuple):
     """The parsed restrictions of a consent. `references` maps each author's tag to the reference as typed."""
 
     types: tuple[str, ...] = ()
@@ -54,7 +54,7 @@ class Asked(NamedTuple):
         return None if found == Condition(provision=0) else found
 
 
-def _asked(
+def _parse_restrictions(
     types: Annotated[
         list[str] | None,
         option(
@@ -89,7 +89,7 @@ def _asked(
             show_default="any",
         ),
     ] = None,
-) -> Asked:
+) -> ConsentRestrictions:
     references: dict[bytes, str] = {}
     institutions: dict[bytes, None] = {}
     for one in authors or []:
@@ -104,7 +104,7 @@ def _asked(
         found = interval(period)
     except ValueError as error:
         raise Refused("cli.bad_value", f"--data-from, --data-until: {error}") from None
-    asked = Asked(
+    asked = ConsentRestrictions(
         _types(types or []),
         references,
         tuple(institutions),
@@ -125,7 +125,7 @@ def _asked(
     return asked
 
 
-Limits = Annotated[Asked, Made(_asked)]
+Limits = Annotated[ConsentRestrictions, Made(_parse_restrictions)]
 """A parameter annotation that adds the options that restrict a consent to certain records."""
 
 
@@ -153,7 +153,7 @@ def _labels(given: Sequence[str]) -> tuple[str, ...]:
     return codes
 
 
-async def require_institutions(session: Session, asked: Asked) -> None:
+async def require_institutions(session: Session, asked: ConsentRestrictions) -> None:
     """Check that every author given by id is an institution, because records carry no other ledger id of an author.
 
     Raises:
@@ -169,7 +169,7 @@ async def require_institutions(session: Session, asked: Asked) -> None:
 
 
 @asynccontextmanager
-async def keepers(session: Session, given: Sequence[str] | None) -> AsyncIterator[list[RpcClient]]:
+async def custodian_clients(session: Session, given: Sequence[str] | None) -> AsyncIterator[list[RpcClient]]:
     """Open clients of the nodes that `--custodian` names and whose tokens are available."""
     if not given:
         yield []

@@ -16,8 +16,8 @@ from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, committed, person, signed
-from consilium.cli.consent.conditions import keepers, report_undelivered
-from consilium.cli.consent.options import CheckOption, Knowing
+from consilium.cli.consent.conditions import custodian_clients, report_undelivered
+from consilium.cli.consent.options import CategoryWallet, CheckOption
 from consilium.cli.context.nodes import Target
 from consilium.client.crypto.envelope import reference_tag
 from consilium.client.crypto.obligations import open_conditions
@@ -32,12 +32,12 @@ from consilium.contracts.access.consent import CONSENTS, GRANTED, Consent, Grant
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
-from consilium.gateway.consent.actors import called, identities_in, references_in
+from consilium.gateway.consent.actors import identities_in, reference_of_identity, references_in
 from consilium.gateway.consent.description import sentences
 from consilium.gateway.consent.fhir_export import write_consent
 from consilium.gateway.consent.fhir_import import DEFAULT_PURPOSES, Draft, Known, read_consent
 from consilium.gateway.consent.intake import CONSENT_BYTES_MAX, original_payload
-from consilium.gateway.consent.variants import consent_from_json
+from consilium.gateway.consent.normalisation import consent_from_json
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
@@ -118,7 +118,7 @@ async def import_(
         ),
     ] = None,
     zone: Annotated[tzinfo | None, Made(_zone)] = None,
-    knowing: Knowing = None,
+    knowing: CategoryWallet = None,
     custodian: options.Custodian = None,
     check: CheckOption = False,
     *,
@@ -169,7 +169,7 @@ async def import_(
             f"consent {stands.consent.hex()} already matches {file}: nothing was granted again",
         )
     missing: list[bytes] = []
-    async with keepers(session, custodian) as vaults:
+    async with custodian_clients(session, custodian) as vaults:
         source = None
         if isinstance(chosen, Target) and chosen.config is not None and _has_restricted(class_map):
             desk = Session(
@@ -224,7 +224,9 @@ async def _are_conditions(session: Session, granted: GrantConsent, conditions: S
     if granted.obligations is None or not conditions:
         return granted.obligations is None and not conditions
     try:
-        return list(await _opened(session, [granted.consent], granted.obligations)) == list(conditions)
+        return list(await _decrypt_conditions(session, [granted.consent], granted.obligations)) == list(
+            conditions
+        )
     except Refused:
         return False
 
@@ -257,7 +259,7 @@ async def export(
     report: Report,
     consent: options.Consent,
     out: options.OutFile,
-    knowing: Knowing = None,
+    knowing: CategoryWallet = None,
 ) -> Answer:
     """Export a consent as a FHIR R4 Consent that `consent import` can read back."""
     held = await session.state(CONSENTS, consent)
@@ -272,9 +274,9 @@ async def export(
         tuple(conditions),
         transferable=held.transferable,
     )
-    people = {await called(session, one): one for one in {held.patient, held.granted_by}}
+    people = {await reference_of_identity(session, one): one for one in {held.patient, held.granted_by}}
     actors = {actor for one in held.provisions for actor in one.actors or []}
-    parties = {await called(session, one): one for one in actors}
+    parties = {await reference_of_identity(session, one): one for one in actors}
     known = Known(held.patient, class_map, parties=parties, patients=people)
     resource = write_consent(draft, known, held.granted_ms)
     notes = []
@@ -295,9 +297,11 @@ async def _conditions(session: Session, consent: bytes, held: Consent) -> Sequen
     if held.obligations is None:
         return ()
     consents = [consent] if held.parent is None else [consent, held.parent]
-    return await _opened(session, consents, held.obligations)
+    return await _decrypt_conditions(session, consents, held.obligations)
 
 
-async def _opened(session: Session, consents: Sequence[bytes], digest: bytes) -> Sequence[Condition]:
+async def _decrypt_conditions(
+    session: Session, consents: Sequence[bytes], digest: bytes
+) -> Sequence[Condition]:
     raw = await session.rpc.get_envelope(digest)
     return open_conditions(raw, digest, session.chain_id, consents, session.wallet.encryption).conditions

@@ -11,7 +11,7 @@ from consilium.appkit.cli.output import Report
 from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import Made
 from consilium.client.linking.accounts import as_patient
-from consilium.client.linking.document import Linked
+from consilium.client.linking.document import LinkedAccount as Linked
 from consilium.client.operations.charts import linking
 from consilium.client.operations.consent import linked_denials
 from consilium.client.session import Session
@@ -46,7 +46,9 @@ async def in_step(session: Session, wallet: Wallet, linked: Linked, other: Walle
     return [one.hex() for kept in done for one in kept.granted]
 
 
-async def kept_in_step(session: Session, other: Wallet | None, report: Report) -> list[dict[str, Any]]:
+async def sync_linked_accounts(
+    session: Session, other: Wallet | None, report: Report
+) -> list[dict[str, Any]]:
     """Apply a consent change to the linked accounts, or tell the user what remains to be done.
 
     The consent is already committed, so a failure here is reported as a note and never raised.

@@ -29,5 +29,5 @@ def _knowing(
     return None if class_wallet is None else open_wallet(class_wallet, passphrase_file)
 
 
-Knowing = Annotated[Wallet | None, Made(_knowing)]
+CategoryWallet = Annotated[Wallet | None, Made(_knowing)]
 """A parameter annotation for the wallet that knows the sensitivity categories of the patient's compartments."""

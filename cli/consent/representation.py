@@ -10,7 +10,7 @@ from typing import Annotated, Any
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, open_wallet, passphrase, when
-from consilium.appkit.cli.key_files import unless_refused
+from consilium.appkit.cli.key_files import remove_if_rejected
 from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
@@ -148,7 +148,7 @@ def takeover(
             custodians(rpc, targets) as known,
         ):
             session = Session(rpc, genesis, old, sender=speaks_for)
-            with unless_refused(report, {"file": str(out)}) as written:
+            with remove_if_rejected(report, {"file": str(out)}) as written:
 
                 def save(made: Wallet) -> None:
                     wallets.save(made, out, secret)

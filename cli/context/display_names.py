@@ -13,10 +13,10 @@ from consilium.client.operations.identity import staff
 from consilium.client.operations.network.history import accesses_of
 from consilium.client.session import Session
 from consilium.contracts.people import identity
-from consilium.runtime.display_names import Known
+from consilium.runtime.display_names import KnownName
 
 
-async def get_to_know(session: Session, patient: bytes, people: Iterable[bytes]) -> None:
+async def load_display_names(session: Session, patient: bytes, people: Iterable[bytes]) -> None:
     """Load the names of people who accessed a patient's records, as far as the session's identity may see them."""
     if await session.state(identity.IDENTITIES, session.identity) is None:
         return  # the caller has no registered identity
@@ -24,14 +24,14 @@ async def get_to_know(session: Session, patient: bytes, people: Iterable[bytes])
     if session.identity == patient:
         for link in await guests.links(session):
             if link.own is not None:
-                called.know([Known(link.guest, link.own.label, YOU, is_own=True)])
+                called.know([KnownName(link.guest, link.own.label, YOU, is_own=True)])
     named = await staff.names_of(session, people, [patient])
     for who, one in named.items():
         employer = called.called(one.institution)
-        called.know([Known(who, one.name, employer or one.institution.hex(), at=employer)])
+        called.know([KnownName(who, one.name, employer or one.institution.hex(), at=employer)])
 
 
-async def get_to_know_readers(session: Session) -> None:
+async def load_reader_names(session: Session) -> None:
     """Load the names of everyone who requested the session's own records."""
     lines = await accesses_of(session.rpc, session.identity)
-    await get_to_know(session, session.identity, {line.reader for line in lines})
+    await load_display_names(session, session.identity, {line.reader for line in lines})

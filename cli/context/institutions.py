@@ -21,14 +21,14 @@ STATUS_TIMEOUT_S: Final = 3.0
 """A user is waiting, so a node that does not respond within this time is skipped and reported."""
 
 
-class Agreed(StrEnum):
+class AgreeingParty(StrEnum):
     """The person who agreed that other institutions may find the patient."""
 
     patient = "patient"
     representative = "representative"
 
 
-class _Asked(NamedTuple):
+class _ProbeResults(NamedTuple):
     """The institutions whose nodes responded, and the addresses that failed, each with its error."""
 
     members: list[Member]
@@ -43,14 +43,14 @@ def institution_targets(given: Sequence[str] | None, chosen: Target) -> list[Tar
 
 
 @asynccontextmanager
-async def asked_institutions(session: Session, targets: Sequence[Target]) -> AsyncIterator[_Asked]:
+async def connect_institutions(session: Session, targets: Sequence[Target]) -> AsyncIterator[_ProbeResults]:
     """Open clients of the named nodes. If none is named, reach all institutions through the session's node."""
     async with AsyncExitStack() as stack:
         clients = [
             await stack.enter_async_context(RpcClient(one.url, timeout_s=CALL_TIMEOUT_S)) for one in targets
         ]
         clients = clients or list((await institutions.discover(session.rpc)).values())
-        found = _Asked([], [])
+        found = _ProbeResults([], [])
         for rpc, member in zip(clients, await asyncio.gather(*map(_member, clients)), strict=True):
             if isinstance(member, Refused):
                 found.silent.append((rpc.urls[0], member))

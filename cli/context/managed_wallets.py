@@ -12,7 +12,7 @@ from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ledger.errors import Refused
 
 
-def open_kept(node: str, path: Path, passphrase_file: Path | None) -> Wallet:
+def open_managed_wallet(node: str, path: Path, passphrase_file: Path | None) -> Wallet:
     """Open a wallet by file name, or by the `records import --patients` folder and account id: `patients/5b0c…`.
 
     For wallets that release 0.1.0 created, only the node's journal maps the account to the file. Raises the same

@@ -26,7 +26,7 @@ from consilium.ledger.genesis import Genesis
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime import files
 from consilium.runtime.clock import named_clock
-from consilium.runtime.display_names import Known, cleaned
+from consilium.runtime.display_names import KnownName, sanitise_name
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 
 _ADDRESS: Final = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\]):[0-9]{1,5}")
@@ -67,7 +67,7 @@ class Target:
             own = files.load_node_key(config.key_path).public.hex()
             if said.get("node_id") != own:
                 start = shlex.join(["consilium", "node", "start", str(config.folder)])
-                other = cleaned(str(said.get("name")))
+                other = sanitise_name(str(said.get("name")))
                 raise Refused(
                     "rpc.unreachable",
                     f"the node is not running, and {other} has its port: start it with `{start}`",
@@ -90,7 +90,7 @@ class Target:
             named_clock(genesis.chain_id)  # raises if the test clock belongs to another network
             yield rpc, genesis
 
-    def acquaintances(self) -> Sequence[Known]:
+    def acquaintances(self) -> Sequence[KnownName]:
         """Return the institutions and staff that the node knows by name.
 
         Raises `Refused` (`rpc.*`) if the node must be asked and fails.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from consilium.contracts.words import describe_written
+from consilium.contracts.descriptions import describe_written
 from consilium.contracts.writing.writing import Written
 
 

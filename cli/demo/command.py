@@ -23,7 +23,7 @@ EPILOG = example(
 )
 
 
-def that_show_themselves(typed: str) -> list[str]:
+def complete_demo_names(typed: str) -> list[str]:
     """Complete the name of an application that has a demo."""
     return [name for name in plugins.demos() if name.startswith(typed)]
 
@@ -34,7 +34,7 @@ def demo(
         argument(
             "[NAME]",
             "An application whose demo to run on a temporary network.",
-            autocompletion=that_show_themselves,
+            autocompletion=complete_demo_names,
             show_default="the four-hospital demo",
         ),
     ] = None,
@@ -86,10 +86,10 @@ def demo(
 
 def _tell(report: Report, folder: Path | None) -> None:
     from consilium.appkit.demo_output import Teller
-    from consilium.cli.demo.network import found_and_tell
-    from consilium.cli.demo.place import usual_folder
+    from consilium.cli.demo.demo_folder import default_demo_folder
+    from consilium.cli.demo.network import run_demo_network
 
-    found_and_tell(_absolute(folder or usual_folder()), Teller(report.console), report.progress)
+    run_demo_network(_absolute(folder or default_demo_folder()), Teller(report.console), report.progress)
 
 
 def _show_application(report: Report, name: str) -> None:
@@ -106,12 +106,12 @@ def _show_application(report: Report, name: str) -> None:
 
 
 def _stop(report: Report, folder: Path | None) -> None:
-    from consilium.cli.demo.place import alone, shown, take_away, usual_folder
+    from consilium.cli.demo.demo_folder import alone, default_demo_folder, remove_network, shown
 
-    where = _absolute(folder or usual_folder())
+    where = _absolute(folder or default_demo_folder())
     with alone(where):
         there = where.exists()
-        ended = take_away(where)
+        ended = remove_network(where)
     report.console.print(
         f"{ended} hospitals stopped, and {shown(where)} was deleted."
         if there

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from consilium.cli.demo import chart
-from consilium.cli.demo.place import ENDPOINT_PID_FILE
+from consilium.cli.demo.demo_folder import ENDPOINT_PID_FILE
 from consilium.client.operations.network import credentials
 from consilium.client.operations.records import records
 from consilium.client.session import Session
@@ -24,7 +24,7 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import read_ports
 from consilium.config.staff_names import note_login
 from consilium.contracts.people import identity
-from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.smart.store import Person, Store
 from consilium.runtime.clock import stopwatch_s, wall_ms
@@ -59,7 +59,7 @@ async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: 
             store.put_person(Person(name, doctor.identity, name))
     member = {"reference": f"Patient/{patient.identity.hex()}", "display": f"{chart.GIVEN} {chart.FAMILY}"}
     listed = {"resourceType": "Group", "id": TODAY, "type": "person", "actual": True, "name": "Today"}
-    KeptLists(folder / "lists").write("Group", TODAY, {**listed, "member": [{"entity": member}]})
+    PatientListStore(folder / "lists").write("Group", TODAY, {**listed, "member": [{"entity": member}]})
 
 
 def keys(folder: Path) -> tuple[Path, Path]:

@@ -17,8 +17,16 @@ from consilium.appkit.cli import naming
 from consilium.appkit.demo_output import Teller
 from consilium.cli.demo import doctor
 from consilium.cli.demo.chart import GIVEN, adas_chart
+from consilium.cli.demo.demo_folder import (
+    NETWORK,
+    alone,
+    default_demo_folder,
+    is_demo,
+    remove_network,
+    require_free,
+    shown,
+)
 from consilium.cli.demo.interruption import Interruption
-from consilium.cli.demo.place import NETWORK, alone, is_demo, require_free, shown, take_away, usual_folder
 from consilium.cli.demo.portal import portal_of
 from consilium.cli.demo.story import AWAY, HOSPITALS, WITNESS, Story, patient_of
 from consilium.cli.demo.tally import DemoFailed
@@ -36,7 +44,7 @@ Progress = Callable[[str], AbstractContextManager[Callable[[int, int], None]]]
 """A progress bar factory, such as `Report.progress`."""
 
 
-def found_and_tell(folder: Path, teller: Teller, progress: Progress) -> None:
+def run_demo_network(folder: Path, teller: Teller, progress: Progress) -> None:
     """Create the network, run the story, and leave the network running. An existing network is only restarted.
 
     Raises:
@@ -51,7 +59,7 @@ def found_and_tell(folder: Path, teller: Teller, progress: Progress) -> None:
                 _end(folder, teller, patient, interruption)
                 teller.say("After that, `consilium demo` runs the story again.")
                 return
-            take_away(folder)  # an earlier run was killed before it enrolled the patient
+            remove_network(folder)  # an earlier run was killed before it enrolled the patient
         require_free(folder)
         told = False
         try:
@@ -66,7 +74,7 @@ def found_and_tell(folder: Path, teller: Teller, progress: Progress) -> None:
             raise Refused("demo.failed", str(failure)) from None
         finally:
             if not told:
-                take_away(folder)
+                remove_network(folder)
 
 
 async def _tell(folder: Path, teller: Teller, progress: Progress, interruption: Interruption) -> Wallet:
@@ -155,7 +163,7 @@ def commands(folder: Path, patient: bytes) -> list[tuple[str, str]]:
 
 def stopping(folder: Path) -> str:
     """Return the command that removes the demo network."""
-    return "consilium demo --stop" + ("" if folder == usual_folder() else f" --folder {typed(folder)}")
+    return "consilium demo --stop" + ("" if folder == default_demo_folder() else f" --folder {typed(folder)}")
 
 
 def typed(folder: Path) -> str:

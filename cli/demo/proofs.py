@@ -20,10 +20,10 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
-from consilium.cli.demo.acts import access_log, account, forget, search
-from consilium.cli.demo.answers import answer
+from consilium.cli.demo.decision_text import answer
 from consilium.cli.demo.emergencies import break_glass, consent_to_sensitive, staff
 from consilium.cli.demo.interruption import Interruption
+from consilium.cli.demo.steps import access_log, account, forget, search
 from consilium.cli.demo.tally import DemoFailed, Patient, Tally
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.consent import consent as consenting
@@ -130,7 +130,9 @@ class Demo:
         await recording.enrol(institution, "patient", wallet)
         kept: list[Wallet] = []
         owner = self._cluster.session(home, wallet)
-        others = {self._cluster.institution(one).identity: self._cluster.clients[one] for one in beside(home)}
+        others = {
+            self._cluster.institution(one).identity: self._cluster.clients[one] for one in co_custodians(home)
+        }
         wallet = await recording.open_compartments(
             owner, wallet, institution.identity, kept.append, others=others
         )
@@ -196,7 +198,7 @@ class Demo:
         """Request records (all by default) in batches, fetch them if allowed, and count those that are intact."""
         chosen = wanted or patient.records
         original = dict(zip(patient.records, patient.originals, strict=True))
-        custodians = [self._cluster.clients[one] for one in (patient.home, *beside(patient.home))]
+        custodians = [self._cluster.clients[one] for one in (patient.home, *co_custodians(patient.home))]
         identical = 0
         bases: set[str] = set()
         limit = access.RECORDS_PER_REQUEST_MAX
@@ -308,7 +310,7 @@ def check_and_classify(raw: bytes) -> Prepared:
     return prepare(parse_bundle(raw))
 
 
-def beside(home: int) -> tuple[int, int]:
+def co_custodians(home: int) -> tuple[int, int]:
     """Return the two other custodians of a patient's sensitive compartments. Any two of the three can decrypt them."""
     return (home + 1) % NODES, (home + 2) % NODES
 

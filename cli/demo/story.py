@@ -15,7 +15,7 @@ from typing import Final
 
 from consilium.appkit.demo_output import Teller
 from consilium.cli.demo import chart, doctor
-from consilium.cli.demo.answers import answer
+from consilium.cli.demo.decision_text import answer
 from consilium.cli.demo.tally import DemoFailed
 from consilium.client import wallet as wallets
 from consilium.client.operations.charts import access as reading

@@ -13,7 +13,7 @@ from cryptography import x509
 
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
-from consilium.cli.doctor.machine import words
+from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, secrets
 from consilium.ledger.errors import Refused
 from consilium.node.membership.keys.expiry import CERTIFICATE, CHAIN_BYTES_MAX, of_certificate
@@ -32,7 +32,7 @@ CERTBOT: Final = Path("/etc/letsencrypt/live")
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class ServedCertificate:
     """A configured certificate chain and key, with the host names that clients use to reach the server."""
 
     section: str
@@ -66,14 +66,14 @@ class Shown:
         """
         own = self.certificates[0]
         if self.chain.parent.parent == CERTBOT:
-            return words(["certbot", "renew", "--cert-name", self.chain.parent.name])
+            return shell_command(["certbot", "renew", "--cert-name", self.chain.parent.name])
         if own.issuer != own.subject:
             return ""
         names = [name for name in dict.fromkeys([*self.names, *more]) if name]
         told = ",".join(f"{'IP' if is_address(name) else 'DNS'}:{name}" for name in names) or "DNS:localhost"
         first = names[0] if names else "localhost"
         made = ["openssl", "req", "-x509", "-key", self.key, "-out", self.chain, "-days", SELF_SIGNED_DAYS]
-        return words([*made, "-subj", f"/CN={first}", "-addext", f"subjectAltName={told}"])
+        return shell_command([*made, "-subj", f"/CN={first}", "-addext", f"subjectAltName={told}"])
 
 
 @check(after=(configuration, secrets))
@@ -104,7 +104,9 @@ def others(node: Examined) -> Iterator[Finding]:
         if one["what"] == CERTIFICATE:
             continue
         command = ["consilium", "governance", "vote", one["name"], "--node", node.folder]
-        yield Finding(ENDING[one["what"]], one["reason"], words(command) if one["what"] == "vote" else "")
+        yield Finding(
+            ENDING[one["what"]], one["reason"], shell_command(command) if one["what"] == "vote" else ""
+        )
 
 
 @check(after=(configuration, secrets, pairs))
@@ -123,12 +125,12 @@ def chains(node: Examined) -> Iterator[Finding]:
     """Each certificate file includes the intermediate certificates that are available in its folder."""
     for shown in _shown(node):
         own, last = shown.certificates[0], shown.certificates[-1]
-        for path, beside in _beside(shown):
+        for path, beside in _sibling_certificates(shown):
             if beside[0] == own and len(beside) > len(shown.certificates):
                 change = f"{shown.section}.tls_certificate={path}"
-                mend = words(["consilium", "node", "set", node.folder, change])
+                mend = shell_command(["consilium", "node", "set", node.folder, change])
             elif beside[0].subject == last.issuer != beside[0].issuer:  # skip self-signed root certificates
-                mend = f"{words(['cat', path])} >> {words([shown.chain])}"
+                mend = f"{shell_command(['cat', path])} >> {shell_command([shown.chain])}"
             else:
                 continue
             detail = (
@@ -138,17 +140,17 @@ def chains(node: Examined) -> Iterator[Finding]:
             break
 
 
-def _shown(node: Examined) -> Iterator[Shown]:
+def _shown(node: Examined) -> Iterator[ServedCertificate]:
     rpc, gateway, folder = node.config.rpc, node.config.gateway, node.config.folder
     if rpc.tls_certificate:
-        yield Shown("rpc", folder / rpc.tls_certificate, folder / rpc.tls_key, list(rpc.hosts))
+        yield ServedCertificate("rpc", folder / rpc.tls_certificate, folder / rpc.tls_key, list(rpc.hosts))
     if gateway.tls_certificate:
         host = urlsplit(gateway.url).hostname
         chain, key = folder / gateway.tls_certificate, folder / gateway.tls_key
-        yield Shown("gateway", chain, key, [host] if host else [])
+        yield ServedCertificate("gateway", chain, key, [host] if host else [])
 
 
-def _beside(shown: Shown) -> Iterator[tuple[Path, list[x509.Certificate]]]:
+def _sibling_certificates(shown: ServedCertificate) -> Iterator[tuple[Path, list[x509.Certificate]]]:
     """Yield the other certificate files in the same folder, longest chain first."""
     found = []
     for path in sorted(

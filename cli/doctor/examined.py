@@ -11,8 +11,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.cli.doctor.calling import Answer
 from consilium.cli.doctor.machine import Machine
+from consilium.cli.doctor.peer_probe import Answer
 from consilium.client.rpc import RpcClient
 from consilium.config.addresses import own_tls, rpc_url
 from consilium.config.layout import CARD_FILE, node_config

@@ -29,15 +29,15 @@ class Finding:
         return {**error_value(self.code, self.detail), "command": self.command}
 
 
-Look = Callable[["Examined"], Iterator[Finding]]
+CheckFunction = Callable[["Examined"], Iterator[Finding]]
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
     """A check function, and the checks that must pass before it runs."""
 
-    look: Look
-    after: tuple[Look, ...]
+    look: CheckFunction
+    after: tuple[CheckFunction, ...]
 
     @property
     def sentence(self) -> str:
@@ -49,10 +49,10 @@ CHECKS: Final[list[Check]] = []
 """The registered checks, in the order in which they run."""
 
 
-def check(*, after: tuple[Look, ...] = ()) -> Callable[[Look], Look]:
+def check(*, after: tuple[CheckFunction, ...] = ()) -> Callable[[CheckFunction], CheckFunction]:
     """Register a function as a check that runs only if the checks in `after` have passed."""
 
-    def add(look: Look) -> Look:
+    def add(look: CheckFunction) -> CheckFunction:
         CHECKS.append(Check(look, after))
         return look
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from consilium.appkit.cli.timestamps import when
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
-from consilium.cli.doctor.machine import words
+from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration
 from consilium.gateway.connector.status import statuses
 
@@ -20,7 +20,7 @@ def followed(node: Examined) -> Iterator[Finding]:
         return
     status = next((one for one in statuses(node.config.data_dir) if one.get("url") == url), None)
     if status is None or not status["runs"]:
-        begin = words(["consilium", "gateway", "follow", "--node", node.folder])
+        begin = shell_command(["consilium", "gateway", "follow", "--node", node.folder])
         yield Finding("following.stopped", f"no FHIR connector is running for {url}", begin)
     elif trouble := status.get("trouble"):
         since = when(trouble["since_ms"])

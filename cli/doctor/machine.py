@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from consilium.cli.doctor.calling import Call, call
+from consilium.cli.doctor.peer_probe import Call, call
 from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.node.stores.space import Merging, Space, look
 from consilium.p2p.tls import Credentials
@@ -136,7 +136,7 @@ class Machine:
         return command if self.user == 0 else f"sudo {command}"
 
 
-def words(arguments: Sequence[object]) -> str:
+def shell_command(arguments: Sequence[object]) -> str:
     """Join arguments into a shell-quoted command line."""
     import shlex
 

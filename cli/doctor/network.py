@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from consilium.appkit import contract_digests
-from consilium.cli.doctor.calling import Answer
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
-from consilium.cli.doctor.machine import words
+from consilium.cli.doctor.host_checks import ed25519
+from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, genesis, secrets
-from consilium.cli.doctor.surroundings import ed25519
+from consilium.cli.doctor.peer_probe import Answer
 from consilium.config.addresses import ALL_INTERFACES
 from consilium.config.sections import Peer
 from consilium.ledger.catalogue import CATALOGUE
@@ -38,7 +38,7 @@ def address(node: Examined) -> Iterator[Finding]:
         return  # a node that is connected to all peers needs no incoming connections
     host, told = itself.host, itself.address
     if is_loopback(config.p2p.host) and not is_loopback(host):
-        mend = words(["consilium", "node", "set", node.folder, f"p2p.host={ALL_INTERFACES}"])
+        mend = shell_command(["consilium", "node", "set", node.folder, f"p2p.host={ALL_INTERFACES}"])
         yield Finding(
             "address.closed", f"peers connect to {told}, but the node listens on {config.p2p.host}", mend
         )

@@ -12,8 +12,8 @@ from typing import Final
 
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
-from consilium.cli.doctor.machine import groups_of, name_of, words
-from consilium.cli.doctor.remedies import found
+from consilium.cli.doctor.machine import groups_of, name_of, shell_command
+from consilium.cli.doctor.remedies import finding_from_error
 from consilium.config.layout import CONFIG_FILE, PASSPHRASE_FILE, WALLET_FILE
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.app.startup import open_parts
@@ -45,7 +45,7 @@ def whole(node: Examined) -> Iterator[Finding]:
             lost["custodian.passphrase_file"] = PASSPHRASE_FILE
         if node.itself is not None and not config.p2p.port:
             lost["p2p.port"] = str(node.itself.port)
-        mend = words(
+        mend = shell_command(
             ["consilium", "node", "set", node.folder, *(f"{key}={one}" for key, one in lost.items())]
         )
         yield Finding("config.cut_off", f"{path}: {path.stat().st_size} bytes", mend)
@@ -65,10 +65,12 @@ def owners(node: Examined) -> Iterator[Finding]:
         whose = name_of(machine.user_of(others[0]))
         detail = f"{others[0]} belongs to {whose}, but the node's key belongs to {name_of(owner)}"
         more = f"; {len(others) - 1} more files have the wrong owner" if len(others) > 1 else ""
-        mend = words(["chown", "-R", name_of(owner), config.folder])
+        mend = shell_command(["chown", "-R", name_of(owner), config.folder])
         yield Finding("store.no_rights", detail + more, machine.as_root(mend))
     elif machine.user not in (0, owner):
-        yield found(node, Refused("store.no_rights", f"{config.key_path}: belongs to {name_of(owner)}"))
+        yield finding_from_error(
+            node, Refused("store.no_rights", f"{config.key_path}: belongs to {name_of(owner)}")
+        )
 
 
 @check(after=(configuration, owners))
@@ -84,11 +86,13 @@ def secrets(node: Examined) -> Iterator[Finding]:
         try:
             read_secret(path)
         except Refused as refusal:
-            yield found(node, refusal)
+            yield finding_from_error(node, refusal)
     for name in (config.rpc.tls_key, config.gateway.tls_key):
         path = config.folder / name
         if name and path.exists() and (mode := stat.S_IMODE(path.stat().st_mode)) & 0o007:
-            yield found(node, Refused("config.insecure_file", f"{path}: mode {mode:04o}; expected 0600"))
+            yield finding_from_error(
+                node, Refused("config.insecure_file", f"{path}: mode {mode:04o}; expected 0600")
+            )
 
 
 @check(after=(configuration,))
@@ -103,7 +107,7 @@ def contradiction(node: Examined) -> Iterator[Finding]:
     """The node's chain matches the one that the network agreed on."""
     note = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
     if note.exists():
-        mend = words(["consilium", "node", "resync", node.folder])
+        mend = shell_command(["consilium", "node", "resync", node.folder])
         yield Finding("chain.contradicted", note.read_text("utf-8", errors="replace").strip(), mend)
 
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding
-from consilium.cli.doctor.machine import SUDO_FOLDERS, name_of, program, words
+from consilium.cli.doctor.machine import SUDO_FOLDERS, name_of, program, shell_command
 from consilium.config.layout import PASSPHRASE_FILE
 from consilium.ledger.errors import Refused
 from consilium.node.app.startup import PASSPHRASE_VARIABLE
@@ -29,7 +29,7 @@ _EMPTY: Final = re.compile(r"; (?P<folder>/.*) is empty, as it is while its disk
 _VARIABLE: Final = re.compile(r"environment: (?P<variable>\w+): ")
 
 
-def found(node: Examined, refusal: Refused) -> Finding:
+def finding_from_error(node: Examined, refusal: Refused) -> Finding:
     """Convert an error to a finding, with a suggested command if one is known."""
     mend = _BY_CODE.get(refusal.code)
     return Finding(refusal.code, refusal.detail, "" if mend is None else mend(node, refusal.detail))
@@ -37,7 +37,7 @@ def found(node: Examined, refusal: Refused) -> Finding:
 
 def _private(node: Examined, detail: str) -> str:
     told = _FILE.match(detail)
-    return words(["chmod", "600", told["file"]]) if told else ""
+    return shell_command(["chmod", "600", told["file"]]) if told else ""
 
 
 def _default(node: Examined, detail: str) -> str:
@@ -45,13 +45,13 @@ def _default(node: Examined, detail: str) -> str:
     if told := _VARIABLE.match(detail):
         return f"unset {told['variable']}"
     if told := _KEY.match(detail):
-        return words(["consilium", "node", "set", node.folder, f"{told['section']}.{told['key']}="])
+        return shell_command(["consilium", "node", "set", node.folder, f"{told['section']}.{told['key']}="])
     return _without_line(node, detail)
 
 
 def _without_line(node: Examined, detail: str) -> str:
     told = _LINE.match(detail)
-    return words(["sed", "-i.bak", f"{told['line']}s/^/# /", told["file"]]) if told else ""
+    return shell_command(["sed", "-i.bak", f"{told['line']}s/^/# /", told["file"]]) if told else ""
 
 
 def _mount(node: Examined, detail: str) -> str:
@@ -59,7 +59,7 @@ def _mount(node: Examined, detail: str) -> str:
     told = _EMPTY.search(detail)
     listed = [line.split()[1:2] for line in node.machine.disks().splitlines() if not line.startswith("#")]
     if told and [told["folder"]] in listed:
-        return node.machine.as_root(words(["mount", told["folder"]]))
+        return node.machine.as_root(shell_command(["mount", told["folder"]]))
     return ""
 
 
@@ -71,7 +71,9 @@ def _resync(node: Examined, detail: str) -> str:
     if _EMPTY.search(detail):
         return _mount(node, detail)
     own = [str(node.config.data_dir / name) for name in (CHAIN_FOLDER, PROMISE_FOLDER)]
-    return words(["consilium", "node", "resync", node.folder]) if detail.startswith(tuple(own)) else ""
+    return (
+        shell_command(["consilium", "node", "resync", node.folder]) if detail.startswith(tuple(own)) else ""
+    )
 
 
 def _elsewhere(node: Examined, detail: str) -> str:
@@ -82,19 +84,19 @@ def _elsewhere(node: Examined, detail: str) -> str:
         return _resync(node, detail.removeprefix("no store in "))
     for folder in sorted(path for path in node.config.folder.iterdir() if path.is_dir()):
         if {*FOLDERS} <= {*names_in(folder)}:
-            return words(["consilium", "node", "set", node.folder, f"node.data_dir={folder.name}"])
+            return shell_command(["consilium", "node", "set", node.folder, f"node.data_dir={folder.name}"])
     return ""
 
 
 def _migrate(node: Examined, detail: str) -> str:
-    return words(["consilium", "node", "migrate", node.folder])
+    return shell_command(["consilium", "node", "migrate", node.folder])
 
 
 def _missing(node: Examined, detail: str) -> str:
     if PASSPHRASE_VARIABLE in detail:
         if not (node.config.folder / PASSPHRASE_FILE).exists():
             return f"read -rs {PASSPHRASE_VARIABLE} && export {PASSPHRASE_VARIABLE}"
-        return words(
+        return shell_command(
             ["consilium", "node", "set", node.folder, f"custodian.passphrase_file={PASSPHRASE_FILE}"]
         )
     return ""
@@ -110,7 +112,7 @@ def _as_owner(node: Examined, detail: str) -> str:
         with suppress(OSError):
             owner = node.machine.user_of(path)
             if owner != node.machine.user:
-                return words(
+                return shell_command(
                     ["sudo", "-u", name_of(owner), program(SUDO_FOLDERS), "doctor", node.folder.absolute()]
                 )
             return ""

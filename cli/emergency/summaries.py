@@ -11,7 +11,7 @@ import msgspec
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, open_wallet
-from consilium.appkit.cli.key_files import unless_refused, write_secrets
+from consilium.appkit.cli.key_files import remove_if_rejected, write_secrets
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed
@@ -70,7 +70,7 @@ async def key(
 
     Each holder's share is written to a file and encrypted to that holder's wallet. No other copy is kept.
     """
-    with unless_refused(report, {"folder": str(folder)}) as written:
+    with remove_if_rejected(report, {"folder": str(folder)}) as written:
 
         def keep(made: bytes, parcels: Mapping[bytes, bytes]) -> None:
             named = {f"{made.hex()[:8]}-{holder.hex()}.share": parcel for holder, parcel in parcels.items()}

@@ -105,7 +105,7 @@ def add(
         checks=checks,
     )
     _clients(node).add(client)
-    return Answer(_told(client), f"{client.name} is registered as {client.id}")
+    return Answer(_client_json(client), f"{client.name} is registered as {client.id}")
 
 
 @app.command("list", epilog=example("consilium gateway clients list --node demo/node-1"))
@@ -115,7 +115,7 @@ def list_(node: options.NodeFolder) -> Answer:
     found = sorted(_clients(node).all().values(), key=lambda one: one.id)
     rows = [(one.id, one.name, _kind(one), one.scope) for one in found]
     shown = table(f"{len(found)} applications", ("id", "name", "kind", "allowed scopes"), rows)
-    return Answer([_told(one) for one in found], shown)
+    return Answer([_client_json(one) for one in found], shown)
 
 
 @app.command("remove", epilog=example("consilium gateway clients remove growth --node demo/node-1"))
@@ -142,5 +142,5 @@ def _kind(client: Client) -> str:
     return "public" if client.is_public else "with a key"
 
 
-def _told(client: Client) -> dict[str, Any]:
+def _client_json(client: Client) -> dict[str, Any]:
     return {**msgspec.to_builtins(client), "id": client.id, "kind": _kind(client)}

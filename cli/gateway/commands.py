@@ -53,7 +53,7 @@ def start(
     `[gateway]` in the node's configuration sets the listening address.
     """
     from consilium.gateway.app.endpoint_process import run_in_foreground
-    from consilium.gateway.app.sidecar import Beside
+    from consilium.gateway.app.sidecar import SidecarConfig
 
     chosen = target(str(node))
     if chosen.config is None:
@@ -61,7 +61,7 @@ def start(
             "cli.bad_value",
             f"{node}: give the node's folder instead, because this command needs the institution's wallet",
         )
-    beside = Beside(
+    beside = SidecarConfig(
         chosen.config,
         ceremony.read_genesis(chosen.config.genesis_path),
         InstitutionWallet.of(chosen.config, wallet_of),

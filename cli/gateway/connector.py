@@ -69,7 +69,7 @@ def follow(
     """
     with reporting(as_json, is_look_up=status) as report:
         if new_key is not None:
-            report.answer(_made(new_key))
+            report.answer(_generate_key(new_key))
             return
         chosen = target(str(node)) if not status else None
         config = node_config(node) if chosen is None or chosen.config is None else chosen.config
@@ -79,9 +79,9 @@ def follow(
         source, tls = _source(config, url, client_id, key, group, opted_out)
 
         from consilium.gateway.app import connector_process
-        from consilium.gateway.app.sidecar import Beside
+        from consilium.gateway.app.sidecar import SidecarConfig
 
-        beside = Beside(
+        beside = SidecarConfig(
             config,
             ceremony.read_genesis(config.genesis_path),
             InstitutionWallet.of(config, wallet_of),
@@ -144,7 +144,7 @@ def _source(
         raise Refused("following.bad_source", f"{path}: {error}") from None
 
 
-def _made(path: Path) -> Answer:
+def _generate_key(path: Path) -> Answer:
     from consilium.gateway.connector import keys
 
     try:

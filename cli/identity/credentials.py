@@ -34,7 +34,7 @@ CredentialArgument = Annotated[
 SubjectOption = Annotated[bytes, option("--subject ID", "The credential's subject.", parser=identity_id)]
 
 
-class Kind(StrEnum):
+class CredentialKind(StrEnum):
     """The kinds of credential."""
 
     licence = "licence"
@@ -52,7 +52,7 @@ class ProofFile(msgspec.Struct, frozen=True):
     proof: Hex64
 
 
-class Bound(NamedTuple):
+class KeyBinding(NamedTuple):
     """The key to bind a credential to: a local wallet, or a proof signed elsewhere with the credential id that it
     names.
     """
@@ -76,17 +76,17 @@ def _bound(
     holder_passphrase_file: Annotated[
         Path | None, option("--holder-passphrase-file FILE", "A file with the holder's passphrase.")
     ] = None,
-) -> Bound | None:
+) -> KeyBinding | None:
     if holder_wallet is not None and proof_file is not None:
         raise typer.BadParameter("give either --holder-wallet or --proof, not both")
     if holder_wallet is not None:
-        return Bound(open_wallet(holder_wallet, holder_passphrase_file))
+        return KeyBinding(open_wallet(holder_wallet, holder_passphrase_file))
     if proof_file is None:
         return None
     given = read_json(proof_file, ProofFile)
     if given.subject != subject:
         raise Refused("cli.bad_value", f"{proof_file} was signed for {given.subject.hex()}")
-    return Bound(Holder(bytes(given.holder), bytes(given.proof)), bytes(given.credential))
+    return KeyBinding(Holder(bytes(given.holder), bytes(given.proof)), bytes(given.credential))
 
 
 @app.command(
@@ -101,8 +101,8 @@ async def issue(
     session: Session,
     subject: SubjectOption,
     until: options.Until,
-    bound: Annotated[Bound | None, Made(_bound)],
-    kind: Annotated[Kind, option("--kind", "The kind of credential.")] = Kind.licence,
+    bound: Annotated[KeyBinding | None, Made(_bound)],
+    kind: Annotated[CredentialKind, option("--kind", "The kind of credential.")] = CredentialKind.licence,
 ) -> Answer:
     """Issue a credential as the node's institution, which must be an issuer and not the subject's employer.
 

@@ -14,24 +14,24 @@ from consilium.appkit.cli.inputs import identity_id, open_wallet, wall_ms
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, variant
 from consilium.appkit.cli.runner import reported, reported_lookup
-from consilium.cli.context.display_names import get_to_know_readers
+from consilium.cli.context.display_names import load_reader_names
 from consilium.cli.context.nodes import Target, target
 from consilium.client.address_book import AddressBook, book_path
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
-from consilium.runtime.display_names import cleaned
+from consilium.runtime.display_names import sanitise_name
 
 app = group()
 
 
-async def _get_to_know(chosen: Target, wallet: Wallet) -> None:
+async def _load_reader_names(chosen: Target, wallet: Wallet) -> None:
     async with chosen.connect() as (rpc, genesis):
-        await get_to_know_readers(Session(rpc, genesis, wallet, clock_ms=wall_ms))
+        await load_reader_names(Session(rpc, genesis, wallet, clock_ms=wall_ms))
 
 
-def _whom(text: str) -> bytes:
+def _parse_identity_or_card(text: str) -> bytes:
     """Parse an identity, or read it from a validator descriptor (card) after verifying its signatures."""
     path = Path(text)
     return ceremony.read_card(path).institution if path.suffix == ".json" else identity_id(text)
@@ -56,12 +56,13 @@ def list_(
     if wallet_file is not None:
         if node is None:
             raise Refused("cli.bad_value", "--wallet needs --node to look up who requested the records")
-        asyncio.run(_get_to_know(target(node), open_wallet(wallet_file, passphrase_file)))
+        asyncio.run(_load_reader_names(target(node), open_wallet(wallet_file, passphrase_file)))
     found = called.names.named()
     value = [
-        {"name": cleaned(one.name), "id": one.id.hex(), "vouched_by": one.voucher or None} for one in found
+        {"name": sanitise_name(one.name), "id": one.id.hex(), "vouched_by": one.voucher or None}
+        for one in found
     ]
-    rows = [(cleaned(one.name), called.digits(one.id), one.voucher or "nobody") for one in found]
+    rows = [(sanitise_name(one.name), called.digits(one.id), one.voucher or "nobody") for one in found]
     return Answer(value, table(f"{len(value)} names", ("name", "id", "vouched for by"), rows))
 
 
@@ -75,7 +76,9 @@ def list_(
 @reported
 def add(
     name: Annotated[str, argument("NAME", "The name to assign.")],
-    whom: Annotated[bytes, argument("ID|CARD", "An id, or an institution's card.json.", parser=_whom)],
+    whom: Annotated[
+        bytes, argument("ID|CARD", "An id, or an institution's card.json.", parser=_parse_identity_or_card)
+    ],
 ) -> Answer:
     """Assign a name to an identity in your local address book, replacing any earlier name.
 
@@ -83,7 +86,7 @@ def add(
     """
     book = AddressBook(book_path())
     book.call(whom, name)
-    value = {"name": cleaned(name), "id": whom.hex(), "book": str(book.path)}
+    value = {"name": sanitise_name(name), "id": whom.hex(), "book": str(book.path)}
     return Answer(value, Text(f"{value['name']} is {whom.hex()}"))
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, NamedTuple
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identity_id, passphrase, when
-from consilium.appkit.cli.key_files import unless_refused
+from consilium.appkit.cli.key_files import remove_if_rejected
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed
@@ -62,7 +62,7 @@ async def begin(
 
     To use it, pass `--wallet shift.wallet --as ID`. A session key cannot declare break-glass access or change keys.
     """
-    with unless_refused(report, {"file": str(shift.file)}) as written:
+    with remove_if_rejected(report, {"file": str(shift.file)}) as written:
         await asyncio.to_thread(wallets.save, shift.wallet, shift.file, shift.passphrase)
         written.append(shift.file)
         done = await sessions.begin(session, practitioner, shift.wallet, until)

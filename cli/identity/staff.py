@@ -13,10 +13,10 @@ from consilium.appkit.cli.parameters import argument
 from consilium.appkit.cli.signing import committed, institution, signed
 from consilium.client.operations.identity import identity
 from consilium.client.session import Session
-from consilium.config.staff_names import book_of
+from consilium.config.staff_names import staff_address_book
 from consilium.contracts.people import identity as identities
 from consilium.ledger.errors import Refused
-from consilium.runtime.display_names import cleaned
+from consilium.runtime.display_names import sanitise_name
 
 app = group()
 
@@ -57,12 +57,12 @@ def note_name(chosen: Node, who: bytes, text: str) -> str:
             "cli.bad_value",
             "give the node's folder instead of its address, because the staff list is stored there",
         )
-    book = book_of(folder)
+    book = staff_address_book(folder)
     if text:
         book.call(who, text)
     else:
         book.forget(who)
-    return cleaned(text)
+    return sanitise_name(text)
 
 
 @app.command("suspend", epilog=example("consilium staff suspend 9f3e… --node demo/node-1"))

@@ -20,7 +20,7 @@ TeamArgument = Annotated[bytes, argument("TEAM", "The team's id.", parser=identi
 MemberOption = Annotated[bytes, option("--member ID", "A practitioner.", parser=identity_id)]
 
 
-class Kind(StrEnum):
+class TeamKind(StrEnum):
     """The kinds of team."""
 
     role = "role"
@@ -32,7 +32,7 @@ class Kind(StrEnum):
 async def form(
     session: Session,
     kind: Annotated[
-        Kind,
+        TeamKind,
         option("--kind", "A role (own staff only), or a care team (may include other institutions' staff)."),
     ],
 ) -> Answer:

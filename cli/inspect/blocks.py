@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from consilium.cli.inspect import reading
+from consilium.cli.inspect import decoder
 from consilium.client.rpc import RpcClient
 from consilium.config.loader import Config
 from consilium.ledger import codec
@@ -23,7 +23,7 @@ Further transactions show only their ids.
 """
 
 
-def stored(config: Config, height: int | None) -> dict[str, Any]:
+def block_from_store(config: Config, height: int | None) -> dict[str, Any]:
     """Read the block at a height (by default, the latest) from the store, with its batches, results and events.
 
     Raises:
@@ -39,25 +39,25 @@ def stored(config: Config, height: int | None) -> dict[str, Any]:
             raise Refused("chain.unknown_height", f"height {height}")
         certificate = store.get(schema.at_height(schema.CERTIFICATE, height))
         batches = [raw for _, raw in store.iterate(schema.at_height(schema.BATCH, height))]
-        leaves = reading.unpacked(store.get(schema.at_height(schema.LEAVES, height)) or b"\x90")
+        leaves = decoder.unpacked(store.get(schema.at_height(schema.LEAVES, height)) or b"\x90")
         events = [
             raw
             for _, row in store.iterate(schema.at_height(schema.EVENT, height))
-            for raw in reading.unpacked(row)
+            for raw in decoder.unpacked(row)
         ]
     finally:
         store.close()
-    shown = [reading.named("Batch", one) for one in batches]
+    shown = [decoder.named("Batch", one) for one in batches]
     transactions = {one["id"]: one for batch in shown for one in batch["transactions"]}
     return {
         "kind": "block",
         "height": height,
         "value": {
-            "block": reading.named("Block", block),
-            "certificate": None if certificate is None else reading.named("CommitCertificate", certificate),
+            "block": decoder.named("Block", block),
+            "certificate": None if certificate is None else decoder.named("CommitCertificate", certificate),
             "batches": shown,
             "verdicts": [_verdict(one, transactions) for one in leaves],
-            "events": [reading.named("Event", one) for one in events],
+            "events": [decoder.named("Event", one) for one in events],
         },
     }
 
@@ -76,12 +76,12 @@ def _require_own(config: Config) -> None:
 
 def _verdict(leaf: bytes, transactions: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
     """Decode a transaction result. The genesis block has a result but no transaction."""
-    said = reading.named("ReceiptLeaf", leaf)
+    said = decoder.named("ReceiptLeaf", leaf)
     transaction = transactions.get(said["transaction"])
-    return said if transaction is None else reading.verdict(leaf, transaction)
+    return said if transaction is None else decoder.verdict(leaf, transaction)
 
 
-async def answered(rpc: RpcClient, height: int | None) -> dict[str, Any]:
+async def block_from_rpc(rpc: RpcClient, height: int | None) -> dict[str, Any]:
     """Fetch a block from a running node, with results but without batches. Raises `Refused` (`chain.*`, `rpc.*`)."""
     if height is None:
         height = int((await rpc.status())["height"])
@@ -92,9 +92,9 @@ async def answered(rpc: RpcClient, height: int | None) -> dict[str, Any]:
         "kind": "block",
         "height": height,
         "value": {
-            "block": reading.named("Block", codec.encode(found.block)),
-            "certificate": None if certificate is None else reading.named("CommitCertificate", certificate),
+            "block": decoder.named("Block", codec.encode(found.block)),
+            "certificate": None if certificate is None else decoder.named("CommitCertificate", certificate),
             "transactions": [one.hex() for one in found.transactions],
-            "verdicts": [reading.named("ReceiptLeaf", codec.encode(one)) for one in verdicts],
+            "verdicts": [decoder.named("ReceiptLeaf", codec.encode(one)) for one in verdicts],
         },
     }

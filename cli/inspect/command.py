@@ -69,14 +69,14 @@ def _of_node(what: str, height: int | None) -> dict[str, Any]:
     async def ask() -> dict[str, Any]:
         node = target(what)
         async with RpcClient(node.url, tls=node.tls) as rpc:
-            return await blocks.answered(rpc, height)
+            return await blocks.block_from_rpc(rpc, height)
 
     if Path(what).is_file():
         raise Refused("cli.bad_value", f"--height is for nodes, and {what} is a file")
     if not Path(what).is_dir():
         return asyncio.run(ask())
     try:
-        return blocks.stored(node_config(Path(what)), height)
+        return blocks.block_from_store(node_config(Path(what)), height)
     except Refused as refusal:
         if refusal.code not in ("store.locked", "store.no_rights"):
             raise

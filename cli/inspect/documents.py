@@ -8,8 +8,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from consilium.cli.inspect import reading
-from consilium.cli.inspect.reading import SECRET_SAID, Unfit
+from consilium.cli.inspect import decoder
+from consilium.cli.inspect.decoder import SECRET_SAID, ShapeMismatch
 from consilium.ledger.errors import Refused
 
 NAME: Final = b"consilium-"
@@ -43,7 +43,7 @@ def _object(value: Mapping[str, Any]) -> dict[str, Any]:
     said: dict[str, Any] = {}
     for name, one in value.items():
         said[name] = SECRET_SAID if name in SECRET and one else _value(one)
-        if date := reading.utc(one):
+        if date := decoder.utc(one):
             said[f"{name}_utc"] = date
     operation, body = value.get("operation", value.get("name")), value.get("body")
     if isinstance(operation, str) and isinstance(body, str):
@@ -61,8 +61,8 @@ def _body(operation: str, text: str) -> Any:
     """Decode an operation's body from hexadecimal or base64, or return the text unchanged if that fails."""
     for decode in (bytes.fromhex, lambda said: base64.b64decode(said, validate=True)):
         try:
-            body = reading.structure("Operation", (operation, decode(text)))["body"]
-        except (Unfit, ValueError):
+            body = decoder.structure("Operation", (operation, decode(text)))["body"]
+        except (ShapeMismatch, ValueError):
             continue
         if isinstance(body, dict) and "base64" not in body:
             return body

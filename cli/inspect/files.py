@@ -14,8 +14,8 @@ import struct
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, BinaryIO, Final
 
-from consilium.cli.inspect import documents, reading
-from consilium.cli.inspect.reading import Unfit
+from consilium.cli.inspect import decoder, documents
+from consilium.cli.inspect.decoder import ShapeMismatch
 from consilium.cli.inspect.shapes import shapes
 from consilium.ledger.errors import Refused
 from consilium.runtime.encodings import as_utf8
@@ -97,7 +97,7 @@ def inspect(file: BinaryIO) -> dict[str, Any]:
         if source.head.startswith(beginning):
             try:
                 return read(source)
-            except Unfit as unfit:
+            except ShapeMismatch as unfit:
                 raise Refused("cli.cut_off", f"it starts like a Consilium file, but {unfit}") from None
     if _is_value(source.head):
         return _bytes(source.whole(NAMELESS_BYTES_MAX))
@@ -127,23 +127,23 @@ def _is_value(raw: bytes) -> bool:
 def _bytes(raw: bytes) -> dict[str, Any]:
     """Decode the bytes as the first matching type. Small values may match several, which are listed under `or`."""
     try:
-        value = reading.unpacked(raw)
-    except Unfit:
+        value = decoder.unpacked(raw)
+    except ShapeMismatch:
         raise Refused(
             "cli.cut_off", f"the {len(raw)} bytes start like MessagePack, but are not a complete value"
         ) from None
     fitting: list[tuple[str, dict[str, Any]]] = []
     for kind, name in shapes().kinds.items():
         try:
-            fitting.append((kind, reading.structure(name, value)))
-        except Unfit:
+            fitting.append((kind, decoder.structure(name, value)))
+        except ShapeMismatch:
             _refuse_newer(kind, name, value)
     if not fitting:
         return _several(value, len(raw))
     (kind, said), *others = fitting
     name = shapes().kinds[kind]
     version = _known(kind, said["version"], shapes().versions[name]) if name in shapes().versions else None
-    more: dict[str, Any] = {"canonical": reading.is_canonical(raw)}
+    more: dict[str, Any] = {"canonical": decoder.is_canonical(raw)}
     if others:
         more["or"] = [other for other, _ in others]
     return _result(kind, version, said, bytes=len(raw), **more)
@@ -153,8 +153,8 @@ def _several(value: Any, length: int) -> dict[str, Any]:
     """Decode a list of values of one type, such as an institution's shares of an OPRF key."""
     for kind, name in shapes().kinds.items():
         try:
-            said = [reading.structure(name, one) for one in value]
-        except Unfit:
+            said = [decoder.structure(name, one) for one in value]
+        except ShapeMismatch:
             continue
         newest = shapes().versions.get(name)
         version = None if newest is None else _known(kind, max(one["version"] for one in said), newest)
@@ -170,8 +170,8 @@ def _refuse_newer(kind: str, name: str, value: Any) -> None:
     found = value[0]
     if isinstance(found, int) and newest < found < 128:
         try:
-            reading.structure(name, value[: len(fields)])
-        except Unfit:
+            decoder.structure(name, value[: len(fields)])
+        except ShapeMismatch:
             return
         _known(kind, found, newest)
 
@@ -208,7 +208,7 @@ def _card(raw: bytes) -> dict[str, Any]:
         "network": raw[1:5].hex(),
         "patient": raw[5:21].hex(),
         "not_after_ms": not_after_ms,
-        "not_after_ms_utc": reading.utc(not_after_ms),
+        "not_after_ms_utc": decoder.utc(not_after_ms),
         "signature": raw[26:90].hex(),
     }
     return _result("patient's card", raw[0], value)
@@ -259,19 +259,19 @@ def _frames(source: Source) -> Iterator[tuple[str, dict[str, Any]]]:
         before = source.digest.hexdigest()
         length = int.from_bytes(source.exactly(4), "big")
         if length > FRAME_BYTES_MAX:
-            raise Unfit(f"a section claims to have {length} bytes")
-        match reading.unpacked(source.exactly(length)):
+            raise ShapeMismatch(f"a section claims to have {length} bytes")
+        match decoder.unpacked(source.exactly(length)):
             case ((2, int() as store, tuple() as rows),) if 0 <= store < len(STORES):
                 yield before, {"is": "Rows", "store": store, "rows": [_key(row) for row in rows]}
             case value:
-                yield before, reading.structure("_Frame", value)["content"]
+                yield before, decoder.structure("_Frame", value)["content"]
 
 
 def _key(row: object) -> bytes:
     match row:
         case (bytes() as key, bytes()):
             return key
-    raise Unfit("a row is malformed")
+    raise ShapeMismatch("a row is malformed")
 
 
 def _count(counts: dict[str, int], keys: list[bytes]) -> None:
@@ -284,8 +284,8 @@ def _wallet(source: Source) -> dict[str, Any]:
     """Return a wallet's unencrypted fields. The encrypted part is neither decrypted nor shown."""
     head, body = _after_name(source, NAMELESS_BYTES_MAX)
     version = _known("wallet", head, shapes().documents["consilium-wallet"])
-    said = reading.named("_File", body)
-    _, _, _, _, sealed, _ = reading.unpacked(body)
+    said = decoder.named("_File", body)
+    _, _, _, _, sealed, _ = decoder.unpacked(body)
     return _result("wallet", version, {**said, "sealed": f"{len(sealed)} bytes, not opened"})
 
 
@@ -293,14 +293,14 @@ def _erasure(source: Source) -> dict[str, Any]:
     head, body = _after_name(source, WHOLE_BYTES_MAX)
     version = _known("certificate of an erasure", head, shapes().versions["Certificate"])
     return _result(
-        "certificate of an erasure", version, reading.named("Certificate", body), bytes=source.count
+        "certificate of an erasure", version, decoder.named("Certificate", body), bytes=source.count
     )
 
 
 def _conditions(source: Source) -> dict[str, Any]:
     head, body = _after_name(source, NAMELESS_BYTES_MAX)
     version = _known("sealed conditions", head, 1)
-    return _result("sealed conditions", version, reading.named("_Sealed", body), bytes=source.count)
+    return _result("sealed conditions", version, decoder.named("_Sealed", body), bytes=source.count)
 
 
 def _after_name(source: Source, bytes_max: int) -> tuple[int, bytes]:
@@ -317,8 +317,8 @@ def _envelope(source: Source) -> dict[str, Any]:
         raise Refused("cli.not_ours", "its format is not recognised")
     raw = source.read(length)
     try:
-        head = reading.named("EnvelopeHead", raw)
-    except Unfit:
+        head = decoder.named("EnvelopeHead", raw)
+    except ShapeMismatch:
         if len(raw) == length:
             raise Refused("cli.not_ours", "its format is not recognised") from None
         raise Refused("cli.cut_off", "it is a truncated encrypted record, or another kind of file") from None
@@ -339,12 +339,12 @@ def _votes(source: Source) -> dict[str, Any]:
     version = _known("votes", max(_digit(slot[7:8]) for slot in written), 1)
     whole = [(sequence, slot, end) for slot in written for sequence, end in _whole(slot)]
     if not whole:
-        raise Unfit("it contains no intact vote")
+        raise ShapeMismatch("it contains no intact vote")
     sequence, slot, (start, end) = max(whole)
     value = {
         "owner": slot[8:40].hex(),
         "sequence": sequence,
-        "votes": reading.named("Votes", slot[start:end]),
+        "votes": decoder.named("Votes", slot[start:end]),
     }
     return _result("votes that a validator keeps", version, value)
 
@@ -360,7 +360,7 @@ def _whole(slot: bytes) -> Iterator[tuple[int, tuple[int, int]]]:
 
 def _digit(text: bytes) -> int:
     if not text.isdigit():
-        raise Unfit("it has no version")
+        raise ShapeMismatch("it has no version")
     return int(text)
 
 
@@ -369,8 +369,8 @@ def _proposal(source: Source) -> dict[str, Any]:
     _, owner, sequence, length, name = PROPOSAL.unpack(source.exactly(PROPOSAL.size))
     source.exactly(CHECKSUM_BYTES)
     if length > WHOLE_BYTES_MAX:
-        raise Unfit(f"it claims to have {length} bytes")
-    proposal = reading.named("_KeptProposal", source.exactly(length))
+        raise ShapeMismatch(f"it claims to have {length} bytes")
+    proposal = decoder.named("_KeptProposal", source.exactly(length))
     value = {"owner": owner.hex(), "sequence": sequence, "block_hash": name.hex(), "proposal": proposal}
     return _result("proposal that a validator keeps", version, value)
 

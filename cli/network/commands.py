@@ -28,7 +28,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_to_json
 from consilium.node.membership.genesis import ceremony, terms
 from consilium.node.membership.invitations.invitation import NodeRole, to_json
-from consilium.node.membership.invitations.invitee_store import Visitor, VisitorsBook
+from consilium.node.membership.invitations.invitee_store import InvitationStore, Visitor
 from consilium.node.membership.invitations.issuing import issue, proposals_of, rules_of, taken_up
 from consilium.runtime.clock import wall_ms
 
@@ -188,7 +188,7 @@ def invite(
     the file confidential: until then, anyone who has it can submit a card in that institution's name.
     """
     config = node_config(folder)
-    book = VisitorsBook(config.folder)
+    book = InvitationStore(config.folder)
     if take_back is not None:
         proposed = asyncio.run(proposals_of(config))
         ended = book.take_back(take_back)

@@ -34,7 +34,7 @@ from consilium.contracts.network import ballot, quotas
 from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony, terms
-from consilium.runtime.display_names import cleaned
+from consilium.runtime.display_names import sanitise_name
 
 Amendment = Callable[[RpcClient], Awaitable[ballot.Change]]
 """A function that builds a change from the network's current values."""
@@ -322,7 +322,7 @@ def _words(change: ballot.Votable, current: settings.Settings | None = None) -> 
         case ballot.AdmitInstitution():
             return f"admit institution {governance.admitted(change).hex()}"
         case ballot.AdmitMember(name, admission, validator):
-            what = f"admit {cleaned(name)}, institution {governance.admitted(admission).hex()}"
+            what = f"admit {sanitise_name(name)}, institution {governance.admitted(admission).hex()}"
             return what if validator is None else f"{what}, and its validator {validator.hex()}"
         case ballot.ChangeRoles(institution, roles):
             return f"set the roles of {institution.hex()} to {', '.join(roles) or 'nothing'}"

@@ -19,7 +19,7 @@ from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, unsigned
 from consilium.client.session import Session
 from consilium.client.user_files import write_over
-from consilium.contracts.words import describe_entry, describe_operation, describe_receipt
+from consilium.contracts.descriptions import describe_entry, describe_operation, describe_receipt
 from consilium.ledger.crypto import DIGEST_BYTES
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import Proved, verify_receipt
@@ -32,7 +32,7 @@ app = group()
 _header_hash = exact(DIGEST_BYTES, "a header's hash")
 
 
-class Kind(StrEnum):
+class ReceiptKind(StrEnum):
     """The kinds of statement that a receipt can prove."""
 
     verdict = "verdict"
@@ -40,15 +40,15 @@ class Kind(StrEnum):
     state = "state"
 
 
-class Fact(NamedTuple):
+class ReceiptSubject(NamedTuple):
     """The subject of a receipt: a transaction id, or a state key at a height."""
 
-    kind: Kind
+    kind: ReceiptKind
     key: bytes
     height: int | None
 
 
-class Ground(NamedTuple):
+class TrustAnchor(NamedTuple):
     """An optional trusted header to start the proof from. The verifier must get its hash independently of the node."""
 
     since: int | None
@@ -58,11 +58,11 @@ class Ground(NamedTuple):
 def _fact(
     subject: Annotated[str, argument("ID", "A transaction id, or a state key with --kind state.")],
     kind: Annotated[
-        Kind,
+        ReceiptKind,
         option(
             "--kind", "What to prove: a transaction's result, its inclusion in a block, or a state entry."
         ),
-    ] = Kind.verdict,
+    ] = ReceiptKind.verdict,
     height: Annotated[
         int | None,
         option(
@@ -72,14 +72,14 @@ def _fact(
             show_default="newest",
         ),
     ] = None,
-) -> Fact:
-    if kind is not Kind.state:
+) -> ReceiptSubject:
+    if kind is not ReceiptKind.state:
         if height is not None:
             raise typer.BadParameter("--height is for --kind state")
-        return Fact(kind, transaction_id(subject), None)
+        return ReceiptSubject(kind, transaction_id(subject), None)
     if not 2 <= len(subject) <= 2 * STATE_KEY_BYTES_MAX or len(subject) % 2:
         raise Refused("cli.bad_value", f"a state key has 1 to {STATE_KEY_BYTES_MAX} bytes, in hexadecimal")
-    return Fact(kind, hexadecimal(subject, len(subject) // 2, "a state key"), height)
+    return ReceiptSubject(kind, hexadecimal(subject, len(subject) // 2, "a state key"), height)
 
 
 def _ground(
@@ -96,12 +96,12 @@ def _ground(
         bytes | None,
         option("--trusted-header HASH", "The hash of the header at --since.", parser=_header_hash),
     ] = None,
-) -> Ground:
+) -> TrustAnchor:
     if (since is None) != (header is None):
         raise typer.BadParameter(
             "--since and --trusted-header must be given together: a height, and that header's hash"
         )
-    return Ground(since, header)
+    return TrustAnchor(since, header)
 
 
 def _place(
@@ -117,17 +117,17 @@ def _place(
 @unsigned
 async def get(
     session: Session,
-    fact: Annotated[Fact, Made(_fact)],
-    ground: Annotated[Ground, Made(_ground)],
+    fact: Annotated[ReceiptSubject, Made(_fact)],
+    ground: Annotated[TrustAnchor, Made(_ground)],
     out: Annotated[Path, Made(_place)],
 ) -> Answer:
     """Fetch a receipt from a node and verify it. It can be verified later without any node."""
     match fact.kind:
-        case Kind.verdict:
+        case ReceiptKind.verdict:
             raw = await session.rpc.verdict_receipt(fact.key, ground.since)
-        case Kind.transaction:
+        case ReceiptKind.transaction:
             raw = await session.rpc.transaction_receipt(fact.key, ground.since)
-        case Kind.state:
+        case ReceiptKind.state:
             raw = await session.rpc.state_receipt(fact.key, fact.height, ground.since)
     return _kept(out, raw, verify_receipt(raw, session.genesis, ground.header))
 
@@ -153,7 +153,7 @@ def _old(
 @unsigned
 async def extend(
     session: Session,
-    ground: Annotated[Ground, Made(_ground)],
+    ground: Annotated[TrustAnchor, Made(_ground)],
     out: Annotated[Path, Made(_place)],
     old: Annotated[tuple[bytes, Statement], Made(_old)],
     to_height: Annotated[

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from consilium.appkit import plugins
-from consilium.appkit.cli.commands import Subject
+from consilium.appkit.cli.commands import CommandGroup
 from consilium.appkit.cli.inputs import time_from_now, when
 from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option
@@ -18,7 +18,7 @@ from consilium.client.session import Session
 from consilium.contracts.network.rules import AHEAD_MS_MAX, Switch
 from consilium.ledger.errors import Refused
 
-app = Subject()
+app = CommandGroup()
 
 KEY_CHARS: Final = 12
 """The length of the node key prefix in tables. `--json` shows the full key."""

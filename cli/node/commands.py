@@ -33,9 +33,9 @@ from consilium.config.loader import variable_of
 from consilium.config.sections import host_and_port
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.runtime import files
-from consilium.runtime.display_names import cleaned
+from consilium.runtime.display_names import sanitise_name
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 
 GENERATED_BYTES: Final = 32
@@ -89,7 +89,7 @@ def init(
     It prints the node's card, a public descriptor for the other institutions. `consilium network found` builds a
     genesis from the cards, and `consilium node join` adds that genesis to the folder.
     """
-    place = Place(
+    place = NodeEndpoints(
         address,
         _address(listen) if listen else (ALL_INTERFACES, _address(address)[1]),
         _address(rpc) if rpc else (THIS_MACHINE, rpc_port(folder)),
@@ -233,13 +233,13 @@ def start(
     from consilium.node.app.process import run_in_foreground
 
     config = node_config(folder)
-    _collect_seldom()
+    _tune_garbage_collector()
     run_in_foreground(config, stop_on_eof=stop_on_eof)
     if report.as_json:
         report.result({"stopped": True}, lambda console: None)
 
 
-def _collect_seldom() -> None:
+def _tune_garbage_collector() -> None:
     """Run the garbage collector less often, and exclude the objects that imports created.
 
     A node allocates many short-lived objects and few cycles. The default thresholds cost a seventh of its time.
@@ -351,7 +351,7 @@ def _line(item: Any) -> str:
         elif name == "reason":
             words.append(str(value))
         elif name == "name":
-            words.append(cleaned(str(value)))
+            words.append(sanitise_name(str(value)))
         else:
             text = naming.current().readable(_word(value), is_cell=True)
             words.append(f"{name} {text}" if len(text) <= SHORT_CHARS else f"{name} {text[:SHORT_CHARS]}…")

@@ -21,7 +21,7 @@ from consilium.config.loader import Config, load_config
 from consilium.config.sections import host_and_port
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.stores.disk import CHAIN_FOLDER
 from consilium.runtime.locks import folder_lock
 from consilium.runtime.net.ports import first_free
@@ -60,10 +60,12 @@ def _join(
     invitation: Invitation, folder: Path, address: str, passphrase_file: Path | None, *, will_start: bool
 ) -> Answer:
     from consilium.node.membership.invitations import joining_node
-    from consilium.node.membership.invitations.progress import words
+    from consilium.node.membership.invitations.progress import describe_progress
 
     port = host_and_port(address)[1]
-    place = Place(address, (ALL_INTERFACES, port), (THIS_MACHINE, rpc_port(folder)), role=invitation.node)
+    place = NodeEndpoints(
+        address, (ALL_INTERFACES, port), (THIS_MACHINE, rpc_port(folder)), role=invitation.node
+    )
     given = None
     if passphrase_file is not None and not (folder / CARD_FILE).exists():
         secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
@@ -98,7 +100,7 @@ def _join(
         )
     else:
         value["progress"] = msgspec.json.decode(encode_json(told))
-        lines.append(words(told))
+        lines.append(describe_progress(told))
         if told.proposal is not None and told.stage == "voting":
             lines.append(f"members approve with: consilium governance vote {told.proposal.hex()} --node DIR")
         if told.is_over:

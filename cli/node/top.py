@@ -18,7 +18,7 @@ from consilium.cli.context.nodes import target
 from consilium.cli.node.commands import summary
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_ms
-from consilium.runtime.display_names import cleaned
+from consilium.runtime.display_names import sanitise_name
 
 EPILOG = example("consilium top demo/node-0")
 LOOK_S: Final = 1.0
@@ -42,10 +42,10 @@ def top(
         asyncio.run(_follow(node, report.console))
     else:
         said = asyncio.run(_ask(node))
-        report.answer(Answer(said, view(said, Pace())))
+        report.answer(Answer(said, view(said, BlockRate())))
 
 
-class Pace:
+class BlockRate:
     """The recent rate of new blocks."""
 
     def __init__(self) -> None:
@@ -64,12 +64,12 @@ class Pace:
         return f"{(last - first) * 60 / max(LOOK_S, last_s - first_s):.0f} a minute"
 
 
-def view(said: Mapping[str, Any], pace: Pace) -> RenderableType:
+def view(said: Mapping[str, Any], pace: BlockRate) -> RenderableType:
     """Render a node's status as one screen."""
     programs = {peer["key"]: peer["program"] for peer in said["peers"] if peer["connected"]}
     rows = [
         (
-            cleaned(one["name"]) or one["key"][:16],
+            sanitise_name(one["name"]) or one["key"][:16],
             "connected" if one["connected"] else "away",
             "primary" if one["key"] == said["primary"] else "",
             "" if programs.get(one["key"], "same") == "same" else "different software",
@@ -103,7 +103,7 @@ async def _follow(node: str, console: Console) -> None:
 
     The node is resolved on every poll, because its ports may change after a restart.
     """
-    pace, said = Pace(), await _ask(node)
+    pace, said = BlockRate(), await _ask(node)
     with Live(console=console, auto_refresh=False, screen=True) as live:
         while True:
             pace.note(monotonic_s(), int(said["height"]))

@@ -16,13 +16,13 @@ from rich.text import Text
 
 from consilium.appkit.cli import options, qr
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.durations import desk_time
+from consilium.appkit.cli.durations import quorum_clock_time
 from consilium.appkit.cli.inputs import duration, identity_id, wall_ms, when
 from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, Signer, anybody, institution, person, signed
-from consilium.cli.context.institutions import Agreed, asked_institutions, institution_targets
+from consilium.cli.context.institutions import AgreeingParty, connect_institutions, institution_targets
 from consilium.cli.context.nodes import Target, target
 from consilium.cli.patients import linking, tag_keys
 from consilium.client.operations.identity import patients
@@ -125,7 +125,7 @@ def find(
     targets = institution_targets(institution, chosen) if needs_others else []
 
     async def run(session: Session) -> Answer:
-        async with asked_institutions(session, targets) as asked:
+        async with connect_institutions(session, targets) as asked:
             if number is not None:
                 found = await patients.find(session, number, asked.members, partial=True)
                 return _found_answer(found, asked.silent)
@@ -194,7 +194,7 @@ def _found_answer(found: Found, silent: Sequence[tuple[str, Refused]]) -> Answer
 def register(
     node: options.Node,
     patient: options.Patient,
-    agreed: Annotated[Agreed, option("--agreed", "Who agreed to the registration.")],
+    agreed: Annotated[AgreeingParty, option("--agreed", "Who agreed to the registration.")],
     file: NumberFile = None,
     institution: Institutions = None,
 ) -> Answer:
@@ -209,7 +209,7 @@ def register(
     targets = institution_targets(institution, chosen)
 
     async def run(session: Session) -> Answer:
-        async with asked_institutions(session, targets) as asked:
+        async with connect_institutions(session, targets) as asked:
             await patients.register(session, patient, number, asked.members, agreed=agreed.value)
         value = {"patient": patient.hex(), "scheme": number.scheme}
         return Answer(value, f"patient {patient.hex()} can now be found by their {number.scheme} identifier")
@@ -249,7 +249,7 @@ async def card(
     ] = None,
 ) -> Answer:
     """Show a QR code and a one-time key that prove your presence at a reception desk."""
-    text = patients.card(session, ttl_ms=valid, reader=for_, now_ms=await desk_time(session))
+    text = patients.card(session, ttl_ms=valid, reader=for_, now_ms=await quorum_clock_time(session))
     try:
         key, problem = await patients.leave_card(session, text), None
     except Refused as refusal:
@@ -372,7 +372,7 @@ def _ask_each(
     targets = institution_targets(institution, chosen)
 
     async def run(session: Session) -> Answer:
-        async with asked_institutions(session, targets) as asked:
+        async with connect_institutions(session, targets) as asked:
             answers = [{"node": url, **_why(refusal)} for url, refusal in asked.silent]
             for member in asked.members:
                 try:

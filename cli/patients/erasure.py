@@ -30,7 +30,7 @@ from consilium.client.operations.records.erasure_certificate import CERTIFICATE_
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.client.user_files import write_new
-from consilium.contracts.erasure.forgetting import ErasureBasis, ErasureVerdict
+from consilium.contracts.erasure.erasure_types import ErasureBasis, ErasureVerdict
 from consilium.contracts.erasure.retention import HoldBasis
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import read_edited

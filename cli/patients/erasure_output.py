@@ -6,11 +6,7 @@ from typing import Any
 
 from consilium.appkit.cli.inputs import when
 from consilium.client.operations.records.erasure_certificate import Certified
-from consilium.contracts.erasure.forgetting import (
-    Erasure,
-    ErasureVerdict,
-    KeptBack,
-)
+from consilium.contracts.erasure.erasure_types import Erasure, ErasureVerdict, KeptBack
 
 
 def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> dict[str, Any]:

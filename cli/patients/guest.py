@@ -157,14 +157,14 @@ def open_link(
 
     Nodes allow five wrong passcodes per link. The patient's access log shows what you read.
     """
-    from consilium.cli.records.read import keep_shared
+    from consilium.cli.records.read import save_shared_records
 
     link = link or _typed("Link")
     share_link.secret_in(link)
     chosen = target(node)
     passcode = _typed("Passcode (leave empty if none)") if passcode_file is None else _read(passcode_file)
     opened = asyncio.run(_opened(chosen, link, passcode))
-    keep_shared(report, chosen, custodian, opened, out)
+    save_shared_records(report, chosen, custodian, opened, out)
 
 
 async def _opened(chosen: Target, link: str, passcode: str) -> Opened:

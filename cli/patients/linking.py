@@ -19,15 +19,15 @@ from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.consent.linked_denials import LinkedWallet, in_step
 from consilium.cli.context.custodians import Custodian, custodian_targets
-from consilium.cli.context.managed_wallets import open_kept
+from consilium.cli.context.managed_wallets import open_managed_wallet
 from consilium.cli.context.nodes import target
-from consilium.cli.records.move import desk, moved_value, vaults_of
+from consilium.cli.records.move import connect_with_custodians, moved_value, vaults_of
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.format_version import with_unknown
 from consilium.client.linking import document
-from consilium.client.linking.document import Link, Sealed
+from consilium.client.linking.document import Link, VerifiedLink
 from consilium.client.operations.charts import access as reading, charts, linking, unlinking
-from consilium.client.operations.charts.linking import Held, Linked
+from consilium.client.operations.charts.linking import Held, LinkedAccount
 from consilium.client.operations.charts.unlinking import Meanwhile
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
@@ -132,7 +132,7 @@ def link(
             )
         return await _signed(session, known, drawn, held, out, write_new)
 
-    _at_desk(report, node, custodian, run)
+    _run_with_custodians(report, node, custodian, run)
 
 
 @reported
@@ -160,7 +160,7 @@ def accept(
     async def run(session: Session, known: Sequence[Custodian]) -> Answer:
         return await _signed(session, known, await linking.sign(session, drawn, held), held, file, write)
 
-    _at_desk(report, node, custodian, run)
+    _run_with_custodians(report, node, custodian, run)
 
 
 async def _signed(
@@ -223,8 +223,8 @@ def links(
     Run it with --update after a consent of either account changes. Without the linked account's wallet, its denial
     of one sensitive category applies here to all sensitive categories.
     """
-    wallet = open_kept(node, wallet_file, passphrase_file)
-    other = None if linked_wallet is None else open_kept(node, linked_wallet, passphrase_file)
+    wallet = open_managed_wallet(node, wallet_file, passphrase_file)
+    other = None if linked_wallet is None else open_managed_wallet(node, linked_wallet, passphrase_file)
 
     async def run(session: Session, known: Sequence[Custodian]) -> Answer:
         found = await charts.links_in(session, wallet, [one.rpc for one in known])
@@ -248,12 +248,12 @@ def links(
             table(f"{len(found)} linked accounts", ("account", "since", "standing", "reason"), rows),
         )
 
-    _at_desk(report, node, custodian, run, wallet)
+    _run_with_custodians(report, node, custodian, run, wallet)
 
 
 async def _documents(
-    session: Session, found: Sequence[Linked], custodians: Sequence[RpcClient]
-) -> Mapping[bytes, Sealed]:
+    session: Session, found: Sequence[LinkedAccount], custodians: Sequence[RpcClient]
+) -> Mapping[bytes, VerifiedLink]:
     """Fetch the link documents as the patient. The result is empty if no custodian releases them."""
     if not found or not custodians:
         return {}
@@ -265,7 +265,7 @@ async def _documents(
     return {one.other: one for one in await linking.found(session, opened)}
 
 
-def _standing(sealed: Sealed | None) -> str:
+def _standing(sealed: VerifiedLink | None) -> str:
     if sealed is None:
         return "unknown"
     if sealed.stands:
@@ -273,7 +273,9 @@ def _standing(sealed: Sealed | None) -> str:
     return "pending" if sealed.is_pending else "ended"
 
 
-def _link_value(linked: Linked, sealed: Sealed | None, granted: list[str] | None) -> dict[str, Any]:
+def _link_value(
+    linked: LinkedAccount, sealed: VerifiedLink | None, granted: list[str] | None
+) -> dict[str, Any]:
     return {
         "account": linked.account.hex(),
         "since_ms": linked.since_ms,
@@ -317,8 +319,8 @@ def unlink(
     """
     if (linked_wallet is None) == (account is None):
         raise typer.BadParameter("give either --linked-wallet or --account")
-    wallet = open_kept(node, wallet_file, passphrase_file)
-    other = account or open_kept(node, linked_wallet or Path(), passphrase_file)
+    wallet = open_managed_wallet(node, wallet_file, passphrase_file)
+    other = account or open_managed_wallet(node, linked_wallet or Path(), passphrase_file)
     answers = {} if answers_file is None else _answers(answers_file)
 
     async def run(session: Session, known: Sequence[Custodian]) -> Answer:
@@ -331,7 +333,7 @@ def unlink(
             return Answer(value, shown)
         if answers_file is None and not report.as_json and sys.stdin.isatty():
             report.console.print(shown)
-            answers.update(_asked(happened))
+            answers.update(_prompt_for_moves(happened))
         else:
             report.stands(value, lambda console: console.print(shown))
         moved = await unlinking.unlink(
@@ -347,7 +349,7 @@ def unlink(
         return Answer({**value, "moved": [moved_value(one) for one in moved]}, said)
 
     # Only moving records needs an institution, so a patient can do the rest remotely.
-    _at_desk(report, node, custodian, run, wallet if "://" in node else None)
+    _run_with_custodians(report, node, custodian, run, wallet if "://" in node else None)
 
 
 def _answers(path: Path) -> dict[bytes, bool]:
@@ -372,7 +374,7 @@ def _by_record(happened: Sequence[Meanwhile], answers: Mapping[bytes, bool]) -> 
     }
 
 
-def _asked(happened: Sequence[Meanwhile]) -> dict[bytes, bool]:
+def _prompt_for_moves(happened: Sequence[Meanwhile]) -> dict[bytes, bool]:
     """Ask the user whether each bundle stays or moves, and record by record if a bundle is mixed."""
     answers: dict[bytes, bool] = {}
     for one in happened:
@@ -457,10 +459,10 @@ def _held(
     node: str, own: Sequence[Path] | None, kept: Sequence[Path] | None, passphrase: Path | None
 ) -> list[Held]:
     held = [Held(open_wallet(path, passphrase)) for path in own or ()]
-    return held + [Held(open_kept(node, path, passphrase), kept=True) for path in kept or ()]
+    return held + [Held(open_managed_wallet(node, path, passphrase), kept=True) for path in kept or ()]
 
 
-def _at_desk(
+def _run_with_custodians(
     report: Report,
     node: str,
     custodian: Sequence[str] | None,
@@ -473,7 +475,7 @@ def _at_desk(
     targets = custodian_targets(custodian)
 
     async def connected() -> Answer:
-        async with desk(chosen, targets) as (rpc, genesis, known):
+        async with connect_with_custodians(chosen, targets) as (rpc, genesis, known):
             return await run(Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True), known)
 
     report.answer(asyncio.run(connected()))

@@ -17,8 +17,8 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.classes import NAMES
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.classification.survey import Survey
-from consilium.ingest.intake import Checked
-from consilium.ingest.intake_classifier import Classing
+from consilium.ingest.intake import ValidatedFile
+from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
 
@@ -26,20 +26,20 @@ ROWS_MAX: Final = 20
 """The most unknown codes and systems that a table shows, most frequent first. JSON output has all of them."""
 
 
-def answer(report: Report, node: Target, files: Sequence[Checked]) -> None:
+def answer(report: Report, node: Target, files: Sequence[ValidatedFile]) -> None:
     """Classify validated files as an import would, and print the result. Nothing is encrypted or submitted."""
     survey = complete(survey_of(report, node, files))
     report.result(value_of(survey, len(files)), lambda console: show(survey, console))
 
 
-async def survey_of(report: Report, node: Target, files: Sequence[Checked]) -> Survey:
+async def survey_of(report: Report, node: Target, files: Sequence[ValidatedFile]) -> Survey:
     """Classify the records of all files and return the statistics."""
     config = node.config
     journal = IntakeJournal((config.folder if config is not None else Path()) / JOURNAL_FILE)
     systems = () if config is None else config.intake.record_number_systems
     survey = Survey()
     async with node.connect() as (rpc, genesis):
-        classing = Classing(Session(rpc, genesis, node.institution()), journal, table_of(config))
+        classing = ImportClassifier(Session(rpc, genesis, node.institution()), journal, table_of(config))
         with report.progress("classifying") as bar:
             for count, file in enumerate(files, 1):
                 patient = await asyncio.to_thread(_patient, file, journal, systems)
@@ -51,7 +51,7 @@ async def survey_of(report: Report, node: Target, files: Sequence[Checked]) -> S
     return survey
 
 
-def _patient(file: Checked, journal: IntakeJournal, systems: Sequence[str]) -> bytes:
+def _patient(file: ValidatedFile, journal: IntakeJournal, systems: Sequence[str]) -> bytes:
     """Return the account that matches the file's medical record number, or a temporary key if there is none yet."""
     entry = file.bundle.patient
     keys = says_who(json.loads(entry.raw), entry.full_url, systems).keys

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 from consilium.appkit.cli import completion, options
-from consilium.appkit.cli.commands import Subject
+from consilium.appkit.cli.commands import CommandGroup
 from consilium.appkit.cli.inputs import when
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option
@@ -30,7 +30,7 @@ from consilium.ledger.errors import Refused
 JSON_SUFFIX: Final = ".json"
 FILE_SUFFIX: Final = ".bin"
 
-charts = Subject()
+charts = CommandGroup()
 """The commands that this module adds to `consilium records`."""
 
 

@@ -16,7 +16,7 @@ from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import complete, reported
 from consilium.appkit.cli.signing import anybody
 from consilium.cli.context.custodians import custodian_targets
-from consilium.cli.context.institutions import Agreed
+from consilium.cli.context.institutions import AgreeingParty
 from consilium.cli.context.nodes import target
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ def import_(
         ),
     ] = None,
     agreed: Annotated[
-        Agreed | None,
+        AgreeingParty | None,
         option(
             "--found-by-number",
             "Also register the national identifiers in the files for patient discovery, and state who "
@@ -139,7 +139,7 @@ def import_(
     # The FHIR definitions and classification vocabulary load slowly, so import them only here.
     from consilium.cli.records import import_report, import_run, merge_assertions
     from consilium.ingest import intake
-    from consilium.ingest.matching.patient_matching import Word
+    from consilium.ingest.matching.patient_matching import OperatorChoice
 
     chosen = target(node)
     targets = custodian_targets(custodian)
@@ -155,15 +155,15 @@ def import_(
 
             class_check.answer(report, chosen, parts)
             return
-        accounts: intake.Accounts | intake.AccountElsewhere
+        accounts: intake.Accounts | intake.ExternalAccount
         if patient_wallet is not None:
             accounts = intake.SingleAccount(patient_wallet, passphrase(passphrase_file, str(patient_wallet)))
             named = accounts.identity
         elif patients is None and named is not None:
-            accounts = intake.AccountElsewhere(named)
+            accounts = intake.ExternalAccount(named)
         else:
             accounts = intake.FolderAccounts.open(patients or Path(), optional_passphrase(passphrase_file))
-        word = Word(named, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip())
+        word = OperatorChoice(named, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip())
         recorder = None if wallet_file is None else anybody(chosen, wallet_file, speaks_for, passphrase_file)
         taken = complete(
             import_run.import_files(
@@ -179,8 +179,8 @@ def import_(
                 partial_(import_report.leave_out, report, delivery) if partial else None,
             )
         )
-        value = import_report.told(delivery, [import_run.taken_value(one) for one in taken])
-        said = merge_assertions.tell(report, chosen, node, patients, delivery)
+        value = import_report.import_results(delivery, [import_run.taken_value(one) for one in taken])
+        said = merge_assertions.report_assertions(report, chosen, node, patients, delivery)
         value = [{**one, "claims": said.pop(one["file"], [])} for one in value]
         report.result(value, lambda console: import_run.show_taken(taken, console))
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 from rich.console import Console
 
 from consilium.appkit.cli.output import Report, say
-from consilium.ingest.readers.input_files import Delivery, Outcome, Part, Reader
+from consilium.ingest.readers.input_files import InputFiles, Outcome, Part, Reader
 from consilium.ingest.validation.problems import Problem, Problems
 from consilium.ledger.errors import Refused
 
@@ -26,7 +26,7 @@ NO_CHART: Final = frozenset({"bundle.empty", "bundle.not_bundle", "bundle.not_fh
 
 
 @contextmanager
-def read(report: Report, paths: Sequence[Path], same: Mapping[str, str]) -> Iterator[Delivery]:
+def read(report: Report, paths: Sequence[Path], same: Mapping[str, str]) -> Iterator[InputFiles]:
     """Read and validate all files. The parsed data is available until the block ends."""
     reader = Reader(same)
     try:
@@ -40,7 +40,7 @@ def read(report: Report, paths: Sequence[Path], same: Mapping[str, str]) -> Iter
 
 def accepted(
     report: Report,
-    delivery: Delivery,
+    delivery: InputFiles,
     paths: Sequence[Path],
     *,
     partial: bool,
@@ -64,12 +64,12 @@ def accepted(
         if one in faulty or one.nobodys or one.refusal is not None:
             for line in _lines(one):
                 report.note(line)
-        for line in _oddities(one):
+        for line in _warning_lines(one):
             report.note(line)
     return parts
 
 
-def leave_out(report: Report, delivery: Delivery, part: Part, refusal: Refused) -> None:
+def leave_out(report: Report, delivery: InputFiles, part: Part, refusal: Refused) -> None:
     """Record and report that a previously accepted part is skipped."""
     outcome = next(one for one in delivery.outcomes if one.path == part.path)
     outcome.records -= len(part.places)
@@ -77,7 +77,7 @@ def leave_out(report: Report, delivery: Delivery, part: Part, refusal: Refused) 
     report.note(f"{part.path}: left out: {refusal.words}")
 
 
-def told(delivery: Delivery, taken: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+def import_results(delivery: InputFiles, taken: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
     """Return the import results as JSON, followed by the files from which nothing was imported.
 
     A file's warnings and skipped items are attached to its first result.
@@ -123,7 +123,7 @@ def _problems(problems: Problems) -> list[dict[str, Any]]:
     ]
 
 
-def _require_one_patient(delivery: Delivery) -> None:
+def _require_one_patient(delivery: InputFiles) -> None:
     """Check that no file covers more than one patient, because the user specified a single patient."""
     charts: dict[Path, set[int]] = {}
     for part in delivery.parts:
@@ -137,7 +137,7 @@ def _require_one_patient(delivery: Delivery) -> None:
             raise Refused("bundle.several_patients", f"{path} is about {len(found)} patients: {way}")
 
 
-def _whose(delivery: Delivery, *, is_named: bool) -> list[Part]:
+def _whose(delivery: InputFiles, *, is_named: bool) -> list[Part]:
     """Return the parts whose patient is specified or can be identified from their content."""
     parts = []
     for part in delivery.parts:
@@ -214,7 +214,7 @@ def _lines(one: Outcome) -> Iterator[str]:
         yield f"{one.path}: skipped, about no patient: {kinds}"
 
 
-def _oddities(one: Outcome) -> Iterator[str]:
+def _warning_lines(one: Outcome) -> Iterator[str]:
     """Yield one line for each kind of warning in a file, with its first location."""
     kinds: dict[tuple[str, str], list[Problem]] = {}
     for problem in one.remarks.listed:

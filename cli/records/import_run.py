@@ -17,7 +17,7 @@ from consilium.appkit.cli.inputs import wall_ms
 from consilium.appkit.cli.output import Report, table
 from consilium.appkit.cli.signing import Signer
 from consilium.cli.context.custodians import custodians
-from consilium.cli.context.institutions import Agreed, asked_institutions, institution_targets
+from consilium.cli.context.institutions import AgreeingParty, connect_institutions, institution_targets
 from consilium.cli.context.nodes import Target
 from consilium.cli.records import registration
 from consilium.client.operations.records.records import author_of
@@ -25,9 +25,9 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ingest.classification.institution_table import table_of
-from consilium.ingest.intake import AccountElsewhere, Accounts, Intake, Taken
+from consilium.ingest.intake import Accounts, ExternalAccount, FileImportResult, Intake
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
-from consilium.ingest.matching.patient_matching import Word
+from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.readers.input_files import Part
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
@@ -40,15 +40,15 @@ _BEFORE: Final = "records.imported_before"
 async def import_files(
     report: Report,
     node: Target,
-    accounts: Accounts | AccountElsewhere,
+    accounts: Accounts | ExternalAccount,
     checked: Sequence[Part],
     targets: Sequence[Target],
     again: bool,
-    word: Word | None = None,
+    word: OperatorChoice | None = None,
     recorder: Signer | None = None,
-    agreed: Agreed | None = None,
+    agreed: AgreeingParty | None = None,
     left_out: Callable[[Part, Refused], None] | None = None,
-) -> list[Taken]:
+) -> list[FileImportResult]:
     """Check that all files can be imported and matched to patients, then import them in order.
 
     `recorder` is a practitioner who signs for the institution. `agreed` names who agreed to registering the files'
@@ -60,7 +60,7 @@ async def import_files(
     """
     institution = node.institution()
     folder = node.config.folder if node.config is not None else Path()
-    taken: list[Taken] = []
+    taken: list[FileImportResult] = []
     async with node.connect() as (rpc, genesis), custodians(rpc, targets) as known:
         others = [one for one in known if one.institution != institution.identity]
         intake = Intake(
@@ -96,10 +96,10 @@ async def import_files(
 
 
 async def _findable(
-    node: Target, rpc: RpcClient, genesis: Genesis, file: Part, taken: Taken, agreed: Agreed
-) -> Taken:
+    node: Target, rpc: RpcClient, genesis: Genesis, file: Part, taken: FileImportResult, agreed: AgreeingParty
+) -> FileImportResult:
     session = Session(rpc, genesis, node.institution(), clock_ms=wall_ms)
-    async with asked_institutions(session, institution_targets(None, node)) as asked:
+    async with connect_institutions(session, institution_targets(None, node)) as asked:
         found_by, notes = await registration.register(
             session, file.bundle, taken.imported.patient, asked.members, agreed.value
         )
@@ -175,7 +175,7 @@ def said(refusal: Refused) -> str:
     return told if told.endswith((".", "!", "?")) else f"{told}."
 
 
-def unserved_note(taken: Taken) -> str:
+def unserved_note(taken: FileImportResult) -> str:
     """Tell the user how to deliver key shares to the custodians that do not have them yet."""
     named = ", ".join(custodian.hex() for custodian in taken.unserved)
     return (
@@ -184,7 +184,7 @@ def unserved_note(taken: Taken) -> str:
     )
 
 
-def show_taken(taken: Sequence[Taken], console: Console) -> None:
+def show_taken(taken: Sequence[FileImportResult], console: Console) -> None:
     """Print a table of the imported files."""
     rows = [
         (
@@ -216,7 +216,7 @@ def show_taken(taken: Sequence[Taken], console: Console) -> None:
             )
 
 
-def taken_value(taken: Taken) -> dict[str, Any]:
+def taken_value(taken: FileImportResult) -> dict[str, Any]:
     """Return an imported file's result as JSON."""
     done = taken.imported
     return {

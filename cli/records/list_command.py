@@ -14,7 +14,7 @@ from consilium.appkit.cli.signing import unsigned
 from consilium.cli.context.write_reasons import reason_value
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.session import Session
-from consilium.contracts.words import describe_written
+from consilium.contracts.descriptions import describe_written
 
 app = group()
 

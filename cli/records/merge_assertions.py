@@ -12,14 +12,14 @@ from typing import Any, Final
 from consilium.appkit.cli.output import Report
 from consilium.cli.context.nodes import Target
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
-from consilium.ingest.matching.merge_assertions import SAID, accounts, command, told
-from consilium.ingest.readers.input_files import Delivery
+from consilium.ingest.matching.merge_assertions import SAID, accounts, command, describe_action
+from consilium.ingest.readers.input_files import InputFiles
 
 SHOWN_MAX: Final = 20
 
 
-def tell(
-    report: Report, node: Target, named: str, patients: Path | None, delivery: Delivery
+def report_assertions(
+    report: Report, node: Target, named: str, patients: Path | None, delivery: InputFiles
 ) -> dict[str, list[Any]]:
     """Report each assertion with its accounts and suggested command, and return them as JSON by file.
 
@@ -43,7 +43,9 @@ def tell(
             )
             shown += 1
             if shown <= SHOWN_MAX:
-                report.note(f"{outcome.path}: {claim.place} {SAID[claim.says]}. {told(claim, sides, typed)}")
+                report.note(
+                    f"{outcome.path}: {claim.place} {SAID[claim.says]}. {describe_action(claim, sides, typed)}"
+                )
     if shown > SHOWN_MAX:
         report.note(f"{shown - SHOWN_MAX} more messages concern two patients: --json lists them.")
     return found

@@ -18,7 +18,7 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.consent.commands import class_codes
 from consilium.cli.context.custodians import Custodian, custodian_targets, custodians
-from consilium.cli.context.managed_wallets import open_kept
+from consilium.cli.context.managed_wallets import open_managed_wallet
 from consilium.cli.context.nodes import Target, target
 from consilium.client.operations.charts import moving
 from consilium.client.operations.charts.moving import Moved, ReadBy
@@ -88,12 +88,12 @@ def move(
         raise typer.BadParameter("--to needs one or more specific categories, not all")
     chosen = target(node)
     institution = chosen.institution()
-    wallet = None if patient_wallet is None else open_kept(node, patient_wallet, passphrase_file)
-    other = account if account_wallet is None else open_kept(node, account_wallet, passphrase_file)
+    wallet = None if patient_wallet is None else open_managed_wallet(node, patient_wallet, passphrase_file)
+    other = account if account_wallet is None else open_managed_wallet(node, account_wallet, passphrase_file)
     targets = custodian_targets(custodian)
 
     async def run() -> Moved:
-        async with desk(chosen, targets) as (rpc, genesis, known):
+        async with connect_with_custodians(chosen, targets) as (rpc, genesis, known):
             session = Session(rpc, genesis, institution, clock_ms=wall_ms, certified=True)
             return await moving.move(
                 session,
@@ -112,7 +112,7 @@ def move(
 
 
 @asynccontextmanager
-async def desk(
+async def connect_with_custodians(
     node: Target, targets: Sequence[Target]
 ) -> AsyncIterator[tuple[RpcClient, Any, list[Custodian]]]:
     """Yield a client of the node, the genesis, and the custodians that respond.

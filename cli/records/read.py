@@ -33,7 +33,7 @@ from consilium.client.operations.records import copies, corrections
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.user_files import private_folder, write_over
-from consilium.contracts.words import describe_verdict
+from consilium.contracts.descriptions import describe_verdict
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import SECRET_MODE
 
@@ -45,7 +45,7 @@ EXAMPLE: Final = example(
 
 
 @dataclass(slots=True)
-class _Reading:
+class _ReadResults:
     """The accumulated results of a read command."""
 
     requests: list[dict[str, Any]] = field(default_factory=list)
@@ -155,7 +155,7 @@ def read(
     _tell(report, found, out)
 
 
-def keep_shared(
+def save_shared_records(
     report: Report, node: Target, custodian: list[str] | None, opened: guests.Opened, out: Path
 ) -> None:
     """Read the records behind a share link, and write them to files as `records read` does."""
@@ -180,7 +180,7 @@ def keep_shared(
     _tell(report, complete(reading), out)
 
 
-def _tell(report: Report, found: _Reading, out: Path) -> None:
+def _tell(report: Report, found: _ReadResults, out: Path) -> None:
     """Print the results, and exit with status 1 if anything was denied or withheld."""
     value = found.value()
     said = "; ".join(dict.fromkeys(found.denied))
@@ -201,8 +201,8 @@ async def _read_own(
     out: Path,
     *,
     older: bool,
-) -> _Reading:
-    found = _Reading()
+) -> _ReadResults:
+    found = _ReadResults()
     async with node.connect() as (rpc, genesis):
         session = Session(rpc, genesis, reader.wallet, clock_ms=wall_ms, sender=reader.speaks_for)
         if named is not None and not older:
@@ -231,8 +231,8 @@ async def _read(
     older: bool,
     linked: bool,
     places: Collection[bytes] | None = None,
-) -> _Reading:
-    found = _Reading()
+) -> _ReadResults:
+    found = _ReadResults()
     decisions, is_whole = files.kept_decisions(report, out), True
     async with node.connect() as (rpc, genesis), AsyncExitStack() as stack:
         asked = [await stack.enter_async_context(RpcClient(one.url)) for one in targets]
@@ -286,14 +286,14 @@ async def _read(
     return found
 
 
-async def _newest(session: Session, named: Sequence[bytes], found: _Reading) -> list[bytes]:
+async def _newest(session: Session, named: Sequence[bytes], found: _ReadResults) -> list[bytes]:
     """Return the newest version of each requested record, without duplicates."""
     standing = await corrections.newest(session, named)
     found.corrected = {old.hex(): new.hex() for old, new in zip(named, standing, strict=True) if old != new}
     return list(dict.fromkeys(standing))
 
 
-def _write_index(found: _Reading, out: Path) -> None:
+def _write_index(found: _ReadResults, out: Path) -> None:
     """Write the JSON index of the files, with hidden records, unconfirmed records and duplicates sorted last."""
     in_order = sorted(
         found.files,
@@ -305,7 +305,7 @@ def _write_index(found: _Reading, out: Path) -> None:
     )
 
 
-async def _keep(slice_: Slice, found: _Reading, out: Path) -> None:
+async def _keep(slice_: Slice, found: _ReadResults, out: Path) -> None:
     asked = slice_.asked
     found.linked += [one.hex() for one in slice_.linked if one.hex() not in found.linked]
     verdicts = [describe_verdict(verdict) for verdict in asked.decision.verdicts]
@@ -360,7 +360,7 @@ def _write(opened: Opened, out: Path) -> dict[str, Any]:
     }
 
 
-def _show_reading(console: Console, found: _Reading, out: Path, *, denials: bool = False) -> None:
+def _show_reading(console: Console, found: _ReadResults, out: Path, *, denials: bool = False) -> None:
     """Print what was allowed, and also the denials if `denials` is set.
 
     Otherwise, the error that follows reports them.

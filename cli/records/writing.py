@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import Subject
+from consilium.appkit.cli.commands import CommandGroup
 from consilium.appkit.cli.inputs import identifier, identity_id, when
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
@@ -15,9 +15,9 @@ from consilium.appkit.cli.signing import anybody, committed, institution, signed
 from consilium.client.operations.records import corrections, writing
 from consilium.client.session import Session
 
-charts = Subject()
+charts = CommandGroup()
 """The commands that this module adds to `consilium records`."""
-network = Subject()
+network = CommandGroup()
 """The commands that this module adds to `consilium governance`."""
 
 Record = Annotated[bytes, argument("RECORD", "Any record of the bundle.", parser=identifier("a record's id"))]

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from consilium.cli.error_catalogue import load_all
-from consilium.cli.support.parts import PARTS, Node, acquaint
+from consilium.cli.support.parts import PARTS, Node, assign_node_aliases
 from consilium.ledger.errors import Refused, sole_error
 from consilium.runtime import disk_errors
 from consilium.runtime.clock import wall_s
@@ -36,7 +36,7 @@ class Part:
 def gather(node: Node, progress: Callable[[int, int], None] = lambda done, total: None) -> list[Part]:
     """Run every collector, recording failures instead of raising them."""
     parts: list[Part] = []
-    acquaint(node)
+    assign_node_aliases(node)
     for number, (name, look) in enumerate(PARTS.items()):
         progress(number, len(PARTS))
         what = (look.__doc__ or "").partition("\n")[0]

@@ -43,7 +43,7 @@ _NAME: Final = re.compile(r"[a-z][a-z0-9_]*(?:[.-][a-z0-9_]+)*")
 _FIELD: Final = re.compile(r"\b([a-z][a-z0-9_]*)\s*(?:=|:)")
 
 
-class Sentence(NamedTuple):
+class MessageTemplate(NamedTuple):
     """A message template: the literal pieces between its placeholders."""
 
     pieces: tuple[str, ...]
@@ -71,21 +71,21 @@ class Sentence(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class OwnWords:
+class SourceAllowlist:
     """The allowlist: message templates (longest first), lowercase identifiers such as event and field names, and
     module paths.
     """
 
-    sentences: tuple[Sentence, ...]
+    sentences: tuple[MessageTemplate, ...]
     names: frozenset[str]
     modules: frozenset[str]
 
 
 @cache
-def own_words() -> OwnWords:
+def source_allowlist() -> SourceAllowlist:
     """Build the allowlist from the running program's source."""
     root = Path(consilium.__file__).parent
-    sentences: set[Sentence] = set()
+    sentences: set[MessageTemplate] = set()
     names: set[str] = set()
     modules: set[str] = set()
     for path in _sources(root):
@@ -99,7 +99,7 @@ def own_words() -> OwnWords:
             elif sentence := _sentence(said):
                 sentences.add(sentence)
     ordered = sorted(sentences, key=lambda one: (-sum(map(len, one.pieces)), one.pieces))
-    return OwnWords(tuple(ordered), frozenset(names), frozenset(modules))
+    return SourceAllowlist(tuple(ordered), frozenset(names), frozenset(modules))
 
 
 def _sources(root: Path) -> Iterator[Path]:
@@ -109,10 +109,10 @@ def _sources(root: Path) -> Iterator[Path]:
                 yield path
 
 
-def _sentence(said: str) -> Sentence | None:
+def _sentence(said: str) -> MessageTemplate | None:
     """Parse a string literal into a template, or return None if it has too little literal text to be distinctive."""
     pieces = (*_SLOT.split(said),)
     letters = sum(one.isalpha() for piece in pieces for one in piece)
     if letters < LETTERS_MIN or (len(pieces) == 1 and not _WORDS.search(said)):
         return None
-    return Sentence(pieces, max(pieces, key=len))
+    return MessageTemplate(pieces, max(pieces, key=len))

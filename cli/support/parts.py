@@ -1,4 +1,4 @@
-"""The collectors of the support bundle. Their output either passes through `Harmless` or consists only of numbers."""
+"""The collectors of the support bundle. Their output either passes through `Redactor` or consists only of numbers."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from consilium.appkit import contract_digests
 from consilium.cli.doctor.examination import examine
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.inspect import blocks, files
-from consilium.cli.support.known_messages import own_words
-from consilium.cli.support.redaction import LEFT_OUT, Harmless
+from consilium.cli.support.known_messages import source_allowlist
+from consilium.cli.support.redaction import LEFT_OUT, Redactor
 from consilium.client.rpc.streaming import download
 from consilium.config.addresses import own_tls, rpc_url
 from consilium.config.layout import LOG_FILE
@@ -56,7 +56,7 @@ class Node:
 
     folder: Path
     log: BinaryIO | None = None
-    harmless: Harmless = field(default_factory=Harmless)
+    harmless: Redactor = field(default_factory=Redactor)
 
     @cached_property
     def examined(self) -> Examined:
@@ -69,7 +69,7 @@ class Node:
         return self.examined.config
 
 
-def acquaint(node: Node) -> None:
+def assign_node_aliases(node: Node) -> None:
     """Assign aliases to the known nodes in key order, so that every node's bundle uses the same ones.
 
     If the configuration is unreadable, nodes get generic id aliases.
@@ -134,7 +134,7 @@ def chain(node: Node) -> dict[str, Any]:
         return {"runs": True}
     if node.examined.machine.user != node.examined.machine.user_of(node.config.key_path):
         raise Refused("store.no_rights", "only the user who owns this node may open its stores")
-    found = blocks.stored(node.config, None)["value"]
+    found = blocks.block_from_store(node.config, None)["value"]
     header = found["block"]["header"]
     votes: dict[str, Any] = {}
     path = node.config.data_dir / PROMISE_FOLDER / "votes"
@@ -283,7 +283,7 @@ def _series(node: Node, line: str) -> str:
     if found is None or found[1] not in SERIES:
         return ""
     name, suffix, labels, value = found.groups()
-    known = own_words().names
+    known = source_allowlist().names
     said = ",".join(
         f'{label}="{one if one in known or _is_bound(label, one) else node.harmless.text(one)}"'
         for label, one in _LABEL.findall(labels or "")
@@ -310,7 +310,7 @@ def _end_of(file: BinaryIO) -> bytes:
     return raw.partition(b"\n")[2] if is_cut else raw
 
 
-def _logged(harmless: Harmless, line: str) -> dict[str, Any]:
+def _logged(harmless: Redactor, line: str) -> dict[str, Any]:
     """Redact one JSON or plain-text log line. Returns {} if nothing in it is safe."""
     try:
         members = json.loads(line)

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from consilium.cli.error_catalogue import load_all
-from consilium.cli.support.known_messages import own_words
+from consilium.cli.support.known_messages import source_allowlist
 
 LEFT_OUT: Final = "…"
 TEXT_CHARS_MAX: Final = 4_000
@@ -51,7 +51,7 @@ _ERRORS: Final = frozenset(
 ) | {"Refused", "InvariantBroken", "PeerFault", "StoreFailed", "Contradicted", "CancelledError"}
 
 
-class Harmless:
+class Redactor:
     """The redactor of one support bundle. It assigns an alias to each id on first sight, unless `call` has set one."""
 
     def __init__(self) -> None:
@@ -75,7 +75,7 @@ class Harmless:
         return {
             str(name): self.value(str(name), one, depth)
             for name, one in value.items()
-            if name in own_words().names
+            if name in source_allowlist().names
         }
 
     def value(self, name: str, value: Any, depth: int = DEPTH_MAX) -> Any:
@@ -95,7 +95,7 @@ class Harmless:
     def _member(self, name: str, text: str) -> str:
         if name in ("exception", "stack"):
             return self.trace(text)
-        is_word = name in WORDS and text in own_words().names
+        is_word = name in WORDS and text in source_allowlist().names
         is_public = name in PUBLIC and len(text) == 64 and _ID.fullmatch(text)
         is_said = {"timestamp": _TIME, "version": _VERSION, "program": _RULES}.get(name)
         if (
@@ -115,7 +115,11 @@ class Harmless:
 
     def trace(self, text: str) -> str:
         """Reduce a traceback to this program's module locations and known exception types, without paths."""
-        lines = [f"{module}:{line}" for module, line in _FRAME.findall(text) if module in own_words().modules]
+        lines = [
+            f"{module}:{line}"
+            for module, line in _FRAME.findall(text)
+            if module in source_allowlist().modules
+        ]
         for kind, said in _RAISED.findall(text):
             known = kind.rpartition(".")[2]
             if known in _ERRORS:
@@ -135,7 +139,7 @@ class Harmless:
             return f"[Errno {system[1]}] {os.strerror(int(system[1]))}"
         if not depth:
             return LEFT_OUT
-        for sentence in own_words().sentences:
+        for sentence in source_allowlist().sentences:
             if sentence.longest in text and (slots := sentence.slots(text)) is not None:
                 between = [self._said(one, depth - 1) for one in slots]
                 return "".join(

@@ -246,7 +246,7 @@ def anchor_from(head: EnvelopeHead, ciphertext: bytes, context: Context) -> byte
     )
 
 
-def seals_of(envelope: bytes, context: Context) -> Seals:
+def envelope_digests_of(envelope: bytes, context: Context) -> Seals:
     """Return an envelope's digest and anchor. Raises the errors of `parse`."""
     return Seals(envelope_digest(envelope), anchor_of(parse(envelope), context))
 

@@ -210,7 +210,7 @@ def verify_equality(key: bytes, base: bytes, power: bytes, binding: bytes, proof
 
 
 @contextmanager
-def computed_ahead(claims: Iterable[Claim]) -> Iterator[None]:
+def precomputed_claims(claims: Iterable[Claim]) -> Iterator[None]:
     """Precompute the arithmetic for verifying these claims inside the `with` block. Verification results are
     unchanged.
 

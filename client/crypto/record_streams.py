@@ -2,7 +2,7 @@
 
 The formats are the same as for in-memory records; the digests are computed incrementally. Decrypted output is
 **provisional** until its iterator ends without raising, because only then are the final tag, length and anchor
-verified. Do not expose it before then. `ResumedOpening` accepts pushed pieces and can resume a partial download.
+verified. Do not expose it before then. `ResumableDecryptor` accepts pushed pieces and can resume a partial download.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class HeadAndRest(NamedTuple):
     rest: Iterator[bytes]
 
 
-class OpenedStream(NamedTuple):
+class DecryptedStream(NamedTuple):
     """A record's signed header and an iterator over its payload, which is unverified until the iterator ends."""
 
     header: SignedHeader
@@ -112,7 +112,7 @@ def seal_pieces(
 
 def open_pieces_with_partials(
     pieces: Iterable[bytes], context: Context, anchor: bytes, key: CompartmentKey, partials: Iterable[Partial]
-) -> OpenedStream:
+) -> DecryptedStream:
     """Decrypt a streamed envelope with the custodians' partial decryptions, and verify it against the on-chain
     `anchor`.
     """
@@ -121,7 +121,7 @@ def open_pieces_with_partials(
     return _open(HeadAndRest(head, head_bytes, rest), context, anchor, data_key, liars)
 
 
-class ResumedOpening:
+class ResumableDecryptor:
     """A resumable decryptor for an envelope whose pieces the caller supplies from offset `wanted`.
 
     `beginning` is the envelope's first BEGINNING_BYTES. Replay the payload already downloaded with `again`, pass
@@ -142,7 +142,7 @@ class ResumedOpening:
         if len(begun) < stream.STREAM_HEADER_BYTES:
             raise Refused("sealing.damaged", "the envelope ends before its stream begins")
         binding = layout.stream_binding(self._parts.head_bytes, context)
-        self._stream = stream.StreamOpening(data_key, binding, self.header.payload_bytes, begun)
+        self._stream = stream.StreamDecryptor(data_key, binding, self.header.payload_bytes, begun)
         self._ciphertext = layout.ciphertext_hasher()
         self._ciphertext.update(begun)
 
@@ -187,7 +187,7 @@ class ResumedOpening:
 
 def open_pieces_as_author(
     pieces: Iterable[bytes], context: Context, anchor: bytes, point_secret: bytes
-) -> OpenedStream:
+) -> DecryptedStream:
     """Decrypt a streamed envelope with the authoring institution's secret, and verify it against the on-chain
     `anchor`.
     """
@@ -201,7 +201,7 @@ def open_pieces_as_author(
 
 def _open(
     parts: HeadAndRest, context: Context, anchor: bytes, data_key: bytes, liars: tuple[int, ...]
-) -> OpenedStream:
+) -> DecryptedStream:
     header = layout.open_header_with_key(parts.head, context, data_key)
     binding = layout.stream_binding(parts.head_bytes, context)
 
@@ -224,7 +224,7 @@ def _open(
         if layout.anchor_from(parts.head, ciphertext.digest(), context) != anchor:
             raise Refused("sealing.wrong_anchor", "the envelope does not match its anchor on the chain")
 
-    return OpenedStream(header, payload(), liars)
+    return DecryptedStream(header, payload(), liars)
 
 
 def _chained(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:

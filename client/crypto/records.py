@@ -79,7 +79,7 @@ def seal(
         )
     sealed = seal_stream((payload,), len(payload), context, compartment_point, author, custodians, header)
     envelope = b"".join(sealed.pieces)
-    return SealedRecord(envelope, *layout.seals_of(envelope, context))
+    return SealedRecord(envelope, *layout.envelope_digests_of(envelope, context))
 
 
 def seal_stream(
@@ -137,7 +137,7 @@ def open_parsed(
 
 
 def claims_of(head: EnvelopeHead, key: CompartmentKey, partials: Sequence[Partial]) -> Iterator[group.Claim]:
-    """Yield the claims that decryption verifies if all custodians are honest, for `group.computed_ahead`.
+    """Yield the claims that decryption verifies if all custodians are honest, for `group.precomputed_claims`.
 
     Never raises.
     """

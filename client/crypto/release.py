@@ -51,7 +51,7 @@ class Release(codec.Wire, frozen=True):
     partials: Annotated[tuple[RecordPartial, ...], msgspec.Meta(max_length=RELEASE_PARTIALS_MAX)]
 
 
-class Checked(NamedTuple):
+class CheckedPartials(NamedTuple):
     """The valid partial decryptions, one per custodian, and the sorted indexes of custodians that sent invalid ones."""
 
     sound: tuple[Partial, ...]
@@ -75,7 +75,7 @@ def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> P
     return Partial(parcel.share.index, power, proof)
 
 
-def partial_is_sound(partial: Partial, head: EnvelopeHead, context: Context, key: CompartmentKey) -> bool:
+def partial_is_valid(partial: Partial, head: EnvelopeHead, context: Context, key: CompartmentKey) -> bool:
     """Verify that custodian `partial.index` computed this partial decryption correctly for this record."""
     public = sharing.verification_key(key.commitments, partial.index)
     binding = _binding(context, partial.index)
@@ -84,7 +84,7 @@ def partial_is_sound(partial: Partial, head: EnvelopeHead, context: Context, key
 
 def check_partials(
     partials: Iterable[Partial], head: EnvelopeHead, context: Context, key: CompartmentKey
-) -> Checked:
+) -> CheckedPartials:
     """Verify partial decryptions until the threshold is reached, and note which custodians sent invalid ones.
 
     Raises Refused `sealing.wrong_compartment` if the key does not match the context.
@@ -95,11 +95,11 @@ def check_partials(
     for partial in partials:
         if partial.index in sound or len(sound) == key.threshold:
             continue
-        if partial_is_sound(partial, head, context, key):
+        if partial_is_valid(partial, head, context, key):
             sound[partial.index] = partial
         else:
             liars[partial.index] = None
-    return Checked(tuple(sound.values()), tuple(sorted(liars)))
+    return CheckedPartials(tuple(sound.values()), tuple(sorted(liars)))
 
 
 def seal_release(release: Release, ephemeral: bytes) -> bytes:

@@ -194,7 +194,7 @@ def combine(powers: Mapping[int, bytes]) -> bytes:
     return total
 
 
-def seal_parcels(
+def encrypt_key_shares(
     secret: CompartmentSecret, key: CompartmentKey, recipients: tuple[bytes, ...]
 ) -> tuple[bytes, ...]:
     """Encrypt each custodian's key share to its X25519 public key, in index order.
@@ -210,7 +210,7 @@ def seal_parcels(
     )
 
 
-def open_parcel(sealed: bytes, recipient: boxes.BoxKey, key: CompartmentKey, index: int) -> ShareParcel:
+def decrypt_key_share(sealed: bytes, recipient: boxes.BoxKey, key: CompartmentKey, index: int) -> ShareParcel:
     """Decrypt and verify a custodian's key share. `key` and `index` must come from committed state, never from the
     sender.
 

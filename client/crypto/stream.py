@@ -6,7 +6,7 @@ data. The secretstream detects dropped, repeated and reordered chunks, and its f
 Decryption is strict: each payload has exactly one valid plaintext.
 
 Both directions are iterators over pieces of any size, so an imaging study need not fit in memory. Decrypted output
-is **provisional** until the iterator ends, because only then is the final tag verified. `StreamOpening` accepts
+is **provisional** until the iterator ends, because only then is the final tag verified. `StreamDecryptor` accepts
 pieces from the network and can resume: re-encrypting the part already downloaded reproduces the ciphertext and
 cipher state.
 
@@ -110,7 +110,7 @@ def open_stream(key: bytes, associated: bytes, pieces: Iterable[bytes]) -> Itera
     raise Refused("sealing.damaged", "the encrypted stream is truncated or has trailing data")
 
 
-class StreamOpening:
+class StreamDecryptor:
     """An incremental decryptor for a payload of known length, to which the caller pushes ciphertext.
 
     `header` is the 24-byte stream header. The output of `take` is provisional until `is_whole` is true.

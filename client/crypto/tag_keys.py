@@ -126,7 +126,9 @@ def make_deal(
             secret = CompartmentSecret(coefficients, secret.custodians)
         if all(group.is_scalar(one.scalar) for one in secret.shares):
             break
-    parcels = sharing.seal_parcels(secret, _dealt(chosen, dealer, secret.commitments), tuple(recipients))
+    parcels = sharing.encrypt_key_shares(
+        secret, _dealt(chosen, dealer, secret.commitments), tuple(recipients)
+    )
     unsigned = Deal(DEAL_VERSION, chosen, dealer, secret.commitments, parcels, signing.public, bytes(64))
     return msgspec.structs.replace(unsigned, signature=signing.sign(_signed(unsigned)))
 
@@ -189,7 +191,7 @@ def share_of(deals: Sequence[Deal], key: TagKey, member: bytes, recipient: boxes
     for deal, weight in zip(deals, _weights(deals), strict=True):
         dealt = _dealt(deal.plan, deal.dealer, deal.commitments)
         try:
-            scalar = sharing.open_parcel(deal.parcels[index - 1], recipient, dealt, index).share.scalar
+            scalar = sharing.decrypt_key_share(deal.parcels[index - 1], recipient, dealt, index).share.scalar
         except Refused as refusal:
             raise Refused("patients.bad_deal", f"{deal.dealer.hex()}: {refusal.words}") from None
         total = group.scalar_multiply_add(weight, scalar, total or bytes(group.SCALAR_BYTES))

@@ -30,7 +30,7 @@ _TAG: Final = Tag("consilium/number-tag/1")
 
 
 @dataclass(frozen=True, slots=True)
-class Blinded:
+class BlindedRequest:
     """A blinded OPRF request for one identifier. Only `point` is sent to the key members."""
 
     point: bytes
@@ -38,10 +38,10 @@ class Blinded:
     factor: bytes = field(repr=False)
 
 
-def blind(number: bytes) -> Blinded:
+def blind(number: bytes) -> BlindedRequest:
     """Blind an identifier with a fresh random factor, so that the request reveals nothing about it."""
     factor = group.random_scalar()
-    return Blinded(group.multiply(factor, group.hash_to_point(_POINT, number)), number, factor)
+    return BlindedRequest(group.multiply(factor, group.hash_to_point(_POINT, number)), number, factor)
 
 
 def make_part(share: Share, key: TagKey, point: bytes) -> Partial:
@@ -54,7 +54,7 @@ def make_part(share: Share, key: TagKey, point: bytes) -> Partial:
     return Partial(share.index, power, proof)
 
 
-def part_is_sound(part: Partial, key: TagKey, point: bytes) -> bool:
+def part_is_valid(part: Partial, key: TagKey, point: bytes) -> bool:
     """Verify that member `part.index` computed this partial OPRF evaluation correctly."""
     if part.index > len(key.members):
         return False
@@ -62,7 +62,7 @@ def part_is_sound(part: Partial, key: TagKey, point: bytes) -> bool:
     return group.verify_equality(public, point, part.point, _binding(key, part.index), part.proof)
 
 
-def finish(asked: Blinded, key: TagKey, parts: Iterable[Partial], use: str) -> bytes:
+def finish(asked: BlindedRequest, key: TagKey, parts: Iterable[Partial], use: str) -> bytes:
     """Combine verified partial evaluations into the 32-byte tag for one use.
 
     Raises Refused `patients.too_few_parts`.

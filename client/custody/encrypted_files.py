@@ -19,7 +19,7 @@ import msgspec
 
 from consilium.client.crypto import stream
 from consilium.client.crypto.envelope import HEAD_BYTES_MAX, HEAD_LENGTH_BYTES, Seals
-from consilium.client.custody.partial_files import open_alone, require_room
+from consilium.client.custody.partial_files import open_exclusive, require_disk_space
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.runtime import files
@@ -56,7 +56,7 @@ def fingerprint(source: Path, sealed_to: bytes) -> bytes:
     return hashlib.sha256("\0".join(parts).encode()).digest()
 
 
-class SealedFile:
+class StagedFile:
     """The staged, encrypted copy of a file to upload. This is a context manager whose methods block on disk I/O."""
 
     def __init__(self, source: Path, scratch: Path) -> None:
@@ -67,9 +67,9 @@ class SealedFile:
         self._source = source
         self.path = scratch / f".{source.name}.sealed"
         self._note = scratch / f".{source.name}.sending"
-        self._file = open_alone(self.path)
+        self._file = open_exclusive(self.path)
 
-    def __enter__(self) -> SealedFile:
+    def __enter__(self) -> StagedFile:
         return self
 
     def __exit__(
@@ -99,7 +99,7 @@ class SealedFile:
         self._file.truncate()
         with self._open() as original:
             length = os.fstat(original.fileno()).st_size
-            require_room(self.path.parent, envelope_bytes(length))
+            require_disk_space(self.path.parent, envelope_bytes(length))
             pieces, seals = sealer(_pieces(original), length)
             try:
                 self._file.writelines(pieces)

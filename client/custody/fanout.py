@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from typing import Any, Final
 
-from consilium.client.custody.quorum_request import Gathering
+from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.rpc import RpcClient
 from consilium.client.session import COMMIT_TIMEOUT_S
 from consilium.ledger.errors import Refused
@@ -21,7 +21,7 @@ SILENT: Final = frozenset({"rpc.behind", "rpc.timeout", "rpc.unreachable"})
 DEPOSIT_RETRY: Final = Retry(attempts=20, first_s=0.5)
 
 
-async def hand_over(
+async def send_to_all(
     to: Mapping[bytes, RpcClient],
     hand: Callable[[bytes, RpcClient], Coroutine[Any, Any, None]],
     is_enough: Callable[[Collection[bytes]], bool],
@@ -35,7 +35,7 @@ async def hand_over(
     """
     served: set[bytes] = set()
     silent: dict[bytes, Refused] = {}
-    async with Gathering[bytes, None]() as handing:
+    async with ConcurrentRequests[bytes, None]() as handing:
         for whom, node in to.items():
             handing.ask(whom, hand(whom, node))
         while handing.waiting:
@@ -86,5 +86,5 @@ class Vaults:
         async def hand(_: bytes, node: RpcClient) -> None:
             await node.put_envelopes(envelopes)
 
-        for whom in await hand_over(self._nodes, hand, lambda served: True):
+        for whom in await send_to_all(self._nodes, hand, lambda served: True):
             del self._nodes[whom]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from consilium.client.custody.quorum_request import Gathering
+from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.proxy import ProxyClient
 from consilium.contracts.people import identity as identities
@@ -15,7 +15,7 @@ STATUS_TIMEOUT_S: Final = 3.0
 """How long `probe` waits for the next answer."""
 
 
-class Probed(NamedTuple):
+class ProbeResult(NamedTuple):
     """The nodes that answered, by institution, and the error of each node that did not."""
 
     clients: dict[bytes, RpcClient]
@@ -50,15 +50,15 @@ async def all_nodes(rpc: RpcClient) -> list[RpcClient]:
     return list(dict.fromkeys([*(await discover(rpc)).values(), rpc]))
 
 
-async def probe(clients: Sequence[RpcClient]) -> Probed:
+async def probe(clients: Sequence[RpcClient]) -> ProbeResult:
     """Ask nodes concurrently for their institution. Observers are omitted, and the order of `clients` is preserved."""
     answers: dict[RpcClient, dict[str, Any] | Refused] = {}
-    async with Gathering[RpcClient, dict[str, Any]]() as asking:
+    async with ConcurrentRequests[RpcClient, dict[str, Any]]() as asking:
         for client in clients:
             asking.ask(client, client.status())
         while (answer := await asking.next(STATUS_TIMEOUT_S if answers else None)) is not None:
             answers[answer[0]] = answer[1]
-    found = Probed({}, {})
+    found = ProbeResult({}, {})
     for client in clients:
         status = answers.get(client) or Refused("rpc.unreachable", f"{client.urls[0]} does not answer")
         if isinstance(status, Refused):

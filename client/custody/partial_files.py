@@ -14,7 +14,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import BinaryIO, Final
 
-from consilium.client.crypto.record_streams import ResumedOpening
+from consilium.client.crypto.record_streams import ResumableDecryptor
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import SECRET_MODE, sync_folder
 
@@ -23,7 +23,7 @@ ROOM_BYTES: Final = 16 * 1024 * 1024
 """The free space that must remain on the disk after a large file is written."""
 
 
-def require_room(folder: Path, size: int) -> None:
+def require_disk_space(folder: Path, size: int) -> None:
     """Check that a folder's disk has space for `size` more bytes. Raises Refused `cli.no_room`."""
     free = shutil.disk_usage(folder).free
     if size + ROOM_BYTES > free:
@@ -33,7 +33,7 @@ def require_room(folder: Path, size: int) -> None:
         )
 
 
-def open_alone(path: Path, buffering: int = -1) -> BinaryIO:
+def open_exclusive(path: Path, buffering: int = -1) -> BinaryIO:
     """Open or create an owner-only file and lock it exclusively. Raises Refused `cli.unwritable`."""
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, SECRET_MODE)
@@ -64,7 +64,7 @@ class PartFile:
         self._sha256 = hashlib.sha256()
         self.size = 0
         """The number of payload bytes written and believed correct so far."""
-        self._file = open_alone(self._path, buffering=0)
+        self._file = open_exclusive(self._path, buffering=0)
 
     def __enter__(self) -> PartFile:
         return self
@@ -79,7 +79,7 @@ class PartFile:
         """The hexadecimal SHA-256 of the bytes written so far."""
         return self._sha256.hexdigest()
 
-    def go_on(self, opening: ResumedOpening) -> None:
+    def go_on(self, opening: ResumableDecryptor) -> None:
         """Replay an earlier partial download into the decryptor and check disk space. Raises Refused `cli.no_room`."""
         self._begin()
         while wanted := opening.again_bytes:
@@ -89,7 +89,7 @@ class PartFile:
             self._sha256.update(piece)
             self.size += wanted
         self._cut()
-        require_room(self._path.parent, opening.header.payload_bytes - self.size)
+        require_disk_space(self._path.parent, opening.header.payload_bytes - self.size)
 
     def clear(self) -> None:
         """Discard the partial content, because it belongs to another file."""

@@ -17,7 +17,7 @@ _Whom = TypeVar("_Whom", bound=Hashable)
 _T = TypeVar("_T")
 
 
-class Gathering(Generic[_Whom, _T]):
+class ConcurrentRequests(Generic[_Whom, _T]):
     """A set of concurrent requests. As an async context manager, it cancels the outstanding ones on exit."""
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ class Gathering(Generic[_Whom, _T]):
                     return whom, refusal
         return None
 
-    async def __aenter__(self) -> Gathering[_Whom, _T]:
+    async def __aenter__(self) -> ConcurrentRequests[_Whom, _T]:
         return self
 
     async def __aexit__(

@@ -13,8 +13,8 @@ from consilium.client.crypto.boxes import BoxKey
 from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX, envelope_digest
 from consilium.client.crypto.release import Partial, open_release
 from consilium.client.rpc import Released, RpcClient
-from consilium.client.rpc.answers import Withheld
 from consilium.client.rpc.proxy import PIECE_BYTES_MAX, ProxyClient, open_record
+from consilium.client.rpc.results import Withheld
 from consilium.ledger.errors import Refused
 
 FETCH_BYTES_MAX: Final = 256 * 1024 * 1024
@@ -41,7 +41,7 @@ class Answer:
     withheld: list[Withheld] = field(default_factory=list)
 
 
-async def released(
+async def fetch_release(
     transaction: bytes,
     signature: bytes,
     ephemeral: BoxKey,

@@ -1,6 +1,6 @@
 """The cryptography of patient share links and of the private data behind them.
 
-A link is a 16-byte secret. It derives the link key (`door_of`), with which the recipient authenticates to nodes,
+A link is a 16-byte secret. It derives the link key (`link_key_of`), with which the recipient authenticates to nodes,
 and, with the passcode, the *answer* that nodes require before they return the private data. That data has two
 parts. The owner part describes the link to the patient on any device. The guest part holds the recipient's keys,
 encrypted under a key derived from link and passcode. A node therefore cannot guess the passcode offline unless it
@@ -19,7 +19,7 @@ import msgspec
 
 from consilium.client.crypto import boxes
 from consilium.client.crypto.boxes import BoxKey
-from consilium.client.rpc.letters import CHECK_BYTES, LETTER_BYTES_MAX, check_of
+from consilium.client.rpc.private_data_calls import CHECK_BYTES, LETTER_BYTES_MAX, check_of
 from consilium.contracts.kernel.classes import CLASSES_MAX, ClassCode
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey, Tag
@@ -120,7 +120,7 @@ def secret_in(link: str) -> bytes:
     return secret
 
 
-def door_of(secret: bytes) -> SigningKey:
+def link_key_of(secret: bytes) -> SigningKey:
     """Derive the signing key with which the holder of a link authenticates to nodes."""
     return SigningKey(_DOOR.digest(secret))
 

@@ -13,10 +13,10 @@ from typing import Final
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.linking import document
-from consilium.client.linking.document import Linked
+from consilium.client.linking.document import LinkedAccount
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.client.wallet.own_ids import hidden_id, own_id
+from consilium.client.wallet.derived_ids import hidden_id, own_id
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
@@ -31,7 +31,7 @@ def as_patient(session: Session, wallet: Wallet) -> Session:
     return Session(session.rpc, session.genesis, wallet, clock_ms=lambda: session.clock_ms, certified=True)
 
 
-async def links_of(session: Session, wallet: Wallet) -> list[Linked]:
+async def links_of(session: Session, wallet: Wallet) -> list[LinkedAccount]:
     """Return the accounts linked to a wallet's account.
 
     This does not detect that the other account withdrew its half; only the link document (`found`) shows that.
@@ -44,7 +44,7 @@ async def links_of(session: Session, wallet: Wallet) -> list[Linked]:
         )
         if stands:
             other = bundle_of(wallet, identifier, known.bundle)
-            found.append(Linked(other, identifier, end, known.anchored_ms))
+            found.append(LinkedAccount(other, identifier, end, known.anchored_ms))
     return found
 
 
@@ -69,7 +69,7 @@ def _half_id(wallet: Wallet, number: int) -> bytes:
 
 def _stands(state: StateReader, account: bytes, record: bytes, end: bytes) -> bool:
     is_there = records.visible_record(state, record) is not None
-    return is_there and not document.is_taken_back(state, account, end)
+    return is_there and not document.is_withdrawn(state, account, end)
 
 
 async def record_for(session: Session, wallet: Wallet, other: bytes) -> bytes:

@@ -5,7 +5,8 @@ permits. A consent cannot exempt a reader from a denial without permitting acces
 original. A copied denial therefore omits the readers, compartments, purposes and times that an existing permit
 covers, and is recomputed if that permit ends early.
 
-A `Box` is a region of readers, purposes, compartments and time. `left_of` subtracts boxes, and `provisions`
+A `AccessRegion` is a region of readers, purposes, compartments and time. `subtract_regions` subtracts boxes,
+and `provisions`
 converts the remainder to consent provisions.
 """
 
@@ -35,7 +36,7 @@ EVERY_PURPOSE: Final = frozenset(PURPOSES)
 
 
 @dataclass(frozen=True, slots=True)
-class Box:
+class AccessRegion:
     """A region of access: one actor (or EVERYBODY), purposes, compartments (`places`) and a time range with an
     exclusive end.
 
@@ -63,10 +64,10 @@ def covered(purposes: Iterable[str] | None) -> frozenset[str]:
     return frozenset(one for one in PURPOSES if not named.isdisjoint(upwards(one)))
 
 
-def boxes_of(provision: Provision, places: Places) -> list[Box]:
+def boxes_of(provision: Provision, places: Places) -> list[AccessRegion]:
     """Convert a provision to one box per actor."""
     return [
-        Box(
+        AccessRegion(
             actor,
             covered(provision.purposes),
             places(provision.compartments),
@@ -77,13 +78,13 @@ def boxes_of(provision: Provision, places: Places) -> list[Box]:
     ]
 
 
-def permitted(consent: Consent, places: Places) -> list[Box]:
+def permitted(consent: Consent, places: Places) -> list[AccessRegion]:
     """Return the boxes that a consent permits, ignoring its exceptions."""
     found = [boxes_of(one, places) for one in consent.provisions if one.effect == PERMIT]
     return [box for boxes in found for box in boxes]
 
 
-def denied(consent: Consent, places: Places, touches: Touches) -> list[Box]:
+def denied(consent: Consent, places: Places, touches: Touches) -> list[AccessRegion]:
     """Return the boxes that a consent denies unconditionally, minus its exceptions.
 
     Times are rounded to whole UTC days, because denials that end in the same millisecond would reveal that two
@@ -100,16 +101,18 @@ def denied(consent: Consent, places: Places, touches: Touches) -> list[Box]:
             for box in boxes_of(one, places)
         ]
         for box in boxes_of(provision, places):
-            found += left_of(_whole_days(box), exceptions, touches)
+            found += subtract_regions(_whole_days(box), exceptions, touches)
     return found
 
 
-def _whole_days(box: Box) -> Box:
+def _whole_days(box: AccessRegion) -> AccessRegion:
     start_ms, end_ms = box.start_ms // DAY_MS * DAY_MS, -(-box.end_ms // DAY_MS) * DAY_MS
     return replace(box, start_ms=start_ms, end_ms=min(end_ms, UINT_MAX))
 
 
-def left_of(box: Box, openings: Iterable[Box], touches: Touches) -> list[Box]:
+def subtract_regions(
+    box: AccessRegion, openings: Iterable[AccessRegion], touches: Touches
+) -> list[AccessRegion]:
     """Subtract permitted boxes from a box and return the remainder as disjoint boxes.
 
     A purpose remains only if all its descendants remain, because denying treatment also denies emergency treatment.
@@ -122,7 +125,7 @@ def left_of(box: Box, openings: Iterable[Box], touches: Touches) -> list[Box]:
     edges = {box.start_ms, box.end_ms}
     for one in inside:
         edges |= {max(one.start_ms, box.start_ms), min(one.end_ms, box.end_ms)}
-    left: list[Box] = []
+    left: list[AccessRegion] = []
     for start_ms, end_ms in itertools.pairwise(sorted(edges)):
         open_then = [one for one in inside if one.start_ms <= start_ms < one.end_ms]
         together: dict[frozenset[str], set[bytes]] = {}
@@ -133,15 +136,15 @@ def left_of(box: Box, openings: Iterable[Box], touches: Touches) -> list[Box]:
             if purposes:
                 together.setdefault(purposes, set()).add(place)
         left += [
-            Box(box.actor, purposes, frozenset(places), start_ms, end_ms)
+            AccessRegion(box.actor, purposes, frozenset(places), start_ms, end_ms)
             for purposes, places in together.items()
         ]
     return _joined(left)
 
 
-def _joined(boxes: Sequence[Box]) -> list[Box]:
+def _joined(boxes: Sequence[AccessRegion]) -> list[AccessRegion]:
     """Merge boxes that are adjacent in time and otherwise equal."""
-    joined: list[Box] = []
+    joined: list[AccessRegion] = []
     for box in boxes:
         for place, before in enumerate(joined):
             if (
@@ -155,10 +158,12 @@ def _joined(boxes: Sequence[Box]) -> list[Box]:
     return joined
 
 
-def provisions(boxes: Iterable[Box], every_place: frozenset[bytes], now_ms: int) -> list[list[Provision]]:
+def provisions(
+    boxes: Iterable[AccessRegion], every_place: frozenset[bytes], now_ms: int
+) -> list[list[Provision]]:
     """Convert denied boxes to provisions that start no earlier than now, grouped into one list per consent and
     actor."""
-    by_actor: dict[bytes, dict[Box, None]] = {}
+    by_actor: dict[bytes, dict[AccessRegion, None]] = {}
     for box in boxes:
         if box.end_ms > now_ms:
             later = replace(box, start_ms=max(box.start_ms, now_ms))

@@ -23,8 +23,8 @@ from consilium.client.format_version import refuse_newer
 from consilium.client.rpc.values import Hex16, Hex32, Hex64, decode_json, encode_json
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.client.wallet.own_ids import own_id
-from consilium.contracts.erasure import forgetting
+from consilium.client.wallet.derived_ids import own_id
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.ledger import codec
@@ -120,7 +120,7 @@ class Link(msgspec.Struct, frozen=True):
         return encode_json(self)
 
 
-def draw_up(chain_id: bytes, accounts: Sequence[bytes], time_ms: int, reason: str) -> Link:
+def create_link(chain_id: bytes, accounts: Sequence[bytes], time_ms: int, reason: str) -> Link:
     """Create an unsigned link document. Raises Refused `links.one_account` or `links.bad_document`."""
     first, second = sorted(accounts)
     if first == second:
@@ -232,7 +232,7 @@ def _require_word(
 
 
 @dataclass(frozen=True, slots=True)
-class Linked:
+class LinkedAccount:
     """An account linked since block time `since_ms`.
 
     `record` holds the link document, and the erasure `end` withdraws it.
@@ -245,7 +245,7 @@ class Linked:
 
 
 @dataclass(frozen=True, slots=True)
-class Sealed:
+class VerifiedLink:
     """A verified link document found in a chart, with its status.
 
     `stands` means that both halves exist and neither was withdrawn. `is_pending` means that one half is not
@@ -256,10 +256,12 @@ class Sealed:
     other: bytes
     stands: bool
     is_pending: bool
-    linked: Linked | None
+    linked: LinkedAccount | None
 
 
-async def sealed_in(session: Session, record: bytes, header: HeaderFields, payload: bytes) -> Sealed | None:
+async def verified_link_in(
+    session: Session, record: bytes, header: HeaderFields, payload: bytes
+) -> VerifiedLink | None:
     """Return the verified link in a record, or None if it holds none.
 
     Any author can add a forged document to a chart.
@@ -278,7 +280,7 @@ async def sealed_in(session: Session, record: bytes, header: HeaderFields, paylo
         return None
 
 
-def _judged(state: StateReader, link: Link, chain_id: bytes, record: bytes) -> Sealed:
+def _judged(state: StateReader, link: Link, chain_id: bytes, record: bytes) -> VerifiedLink:
     here = next((one for one in link.halves if one.record == record), None)
     known = records.visible_record(state, record)
     if here is None or known is None or records.patient_of(state, known) != here.account:
@@ -288,23 +290,23 @@ def _judged(state: StateReader, link: Link, chain_id: bytes, record: bytes) -> S
     require_signed(state, link, chain_id, known.anchored_ms)
     is_pending = any(records.RECORDS.get(state, one.record) is None for one in link.halves)
     other = link.other(here.account)
-    linked = Linked(other, bytes(here.record), bytes(here.end), known.anchored_ms)
-    return Sealed(
+    linked = LinkedAccount(other, bytes(here.record), bytes(here.end), known.anchored_ms)
+    return VerifiedLink(
         link,
         other,
         all(_is_there(state, one) for one in link.halves),
         is_pending,
-        None if is_taken_back(state, here.account, here.end) else linked,
+        None if is_withdrawn(state, here.account, here.end) else linked,
     )
 
 
 def _is_there(state: StateReader, half: Half) -> bool:
     known = records.visible_record(state, half.record)
     is_here = known is not None and records.patient_of(state, known) == half.account
-    return is_here and not is_taken_back(state, half.account, half.end)
+    return is_here and not is_withdrawn(state, half.account, half.end)
 
 
-def is_taken_back(state: StateReader, account: bytes, end: bytes) -> bool:
+def is_withdrawn(state: StateReader, account: bytes, end: bytes) -> bool:
     """Return whether an account requested the erasure that ends a link, regardless of the erasure's outcome."""
-    ordered = forgetting.ERASURES.get(state, end)
+    ordered = erasure_types.ERASURES.get(state, end)
     return ordered is not None and ordered.requested_by == account

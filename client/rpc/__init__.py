@@ -2,15 +2,6 @@
 
 from __future__ import annotations
 
-from consilium.client.rpc.answers import (
-    AccountingRow as AccountingRow,
-    Committed as Committed,
-    EventAt as EventAt,
-    Released as Released,
-    StoredBlock as StoredBlock,
-    Submission as Submission,
-    Withheld as Withheld,
-)
 from consilium.client.rpc.client import (
     ATTEMPTS_MAX as ATTEMPTS_MAX,
     CALL_TIMEOUT_S as CALL_TIMEOUT_S,
@@ -23,6 +14,15 @@ from consilium.client.rpc.client import (
     WAIT_SLICE_S as WAIT_SLICE_S,
     WAIT_SPARE_S as WAIT_SPARE_S,
     RpcClient as RpcClient,
+)
+from consilium.client.rpc.results import (
+    AccountingRow as AccountingRow,
+    Committed as Committed,
+    EventAt as EventAt,
+    Released as Released,
+    StoredBlock as StoredBlock,
+    Submission as Submission,
+    Withheld as Withheld,
 )
 from consilium.client.rpc.transport import (
     ConnectionLost as ConnectionLost,

@@ -23,7 +23,16 @@ from typing import Any, Final, TypeVar
 import aiohttp
 
 from consilium.client.rpc import values as values
-from consilium.client.rpc.answers import (
+from consilium.client.rpc.failover import (
+    ATTEMPTS_MAX,
+    RETRY_MAX_S,
+    RETRY_MIN_S,
+    SILENCE_S,
+    Failover,
+    Unanswered,
+)
+from consilium.client.rpc.own_writes import BEHIND, OwnWrites
+from consilium.client.rpc.results import (
     AccountingRow,
     Committed,
     EventAt,
@@ -35,15 +44,6 @@ from consilium.client.rpc.answers import (
     released_of,
     submission_of,
 )
-from consilium.client.rpc.failover import (
-    ATTEMPTS_MAX,
-    RETRY_MAX_S,
-    RETRY_MIN_S,
-    SILENCE_S,
-    Failover,
-    Unanswered,
-)
-from consilium.client.rpc.own_writes import BEHIND, OwnWrites
 from consilium.client.rpc.subscription import follow
 from consilium.client.rpc.transport import (
     ConnectionLost,

@@ -25,7 +25,7 @@ class OverdueValue(msgspec.Struct, frozen=True):
 
 
 class OwedValue(msgspec.Struct, frozen=True):
-    """An institution's outstanding emergency reviews and reports (see `node.custody.emergency.api.Owed`)."""
+    """An institution's outstanding emergency reviews and reports (see `node.custody.emergency.api.ReviewBacklog`)."""
 
     institution: Hex16
     open: int
@@ -69,7 +69,7 @@ class OpenedValue(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Signed:
+class SummarySignature:
     """A clinician's signature on offline emergency access, with the licence to which the key is bound."""
 
     identity: bytes
@@ -93,7 +93,7 @@ async def deposit_summary(rpc: RpcClient, patient: bytes, envelope: bytes) -> No
 
 
 async def open_summary(
-    rpc: RpcClient, patient: bytes, reason: Reason, opened_ms: int, persons: Sequence[Signed]
+    rpc: RpcClient, patient: bytes, reason: Reason, opened_ms: int, persons: Sequence[SummarySignature]
 ) -> OpenedValue:
     """Ask the node to log offline emergency access and return the encrypted summary. Privileged."""
     signers = [

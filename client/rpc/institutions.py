@@ -7,7 +7,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from consilium.client.rpc.client import RpcClient
-from consilium.client.rpc.sealed_calls import CALL_BYTES_MAX, open_answer, seal_call
+from consilium.client.rpc.encrypted_calls import CALL_BYTES_MAX, open_answer, seal_call
 from consilium.client.rpc.transport import decode_answer, request, result_of
 from consilium.ledger.errors import Refused
 

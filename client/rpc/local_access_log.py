@@ -30,7 +30,7 @@ RecordIds = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length
 
 
 @dataclass(frozen=True, slots=True)
-class OwnRequest:
+class LocalAccessRequest:
     """A practitioner's request to read the institution's own records. `reader_key` signs `digest`."""
 
     patient: bytes
@@ -72,9 +72,9 @@ class OwnReading(codec.Wire, frozen=True):
     salt: codec.Bytes32
 
     @property
-    def request(self) -> OwnRequest:
+    def request(self) -> LocalAccessRequest:
         """The reader's signed request."""
-        return OwnRequest(
+        return LocalAccessRequest(
             patient=self.patient,
             reader=self.reader,
             reader_key=self.reader_key,

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 from typing import Any, Final, NoReturn, TypeVar
 
 from consilium.client.rpc import streaming
-from consilium.client.rpc.answers import Committed, Released
 from consilium.client.rpc.client import CALL_TIMEOUT_S, RpcClient
 from consilium.client.rpc.institutions import ask_institution
+from consilium.client.rpc.results import Committed, Released
 from consilium.client.rpc.streaming import ReleasedRecord
 from consilium.client.rpc.values import PieceValue
 from consilium.ledger.errors import Refused

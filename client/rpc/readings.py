@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from consilium.client.rpc.client import RpcClient
-from consilium.client.rpc.local_access_log import OwnRequest, ProvedReading
+from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
 from consilium.client.rpc.values import Hex16
 from consilium.ledger import codec
 
@@ -27,7 +27,7 @@ class LinesValue(msgspec.Struct, frozen=True):
     lines: list[bytes]
 
 
-async def open_readings(rpc: RpcClient, asked: OwnRequest) -> bytes:
+async def open_readings(rpc: RpcClient, asked: LocalAccessRequest) -> bytes:
     """Ask the node to log the read and return the records' encrypted data keys. Privileged."""
     params = {
         "patient": asked.patient.hex(),

@@ -8,7 +8,7 @@ import msgspec
 
 from consilium.client.rpc.client import RpcClient
 from consilium.client.rpc.institutions import ask_institution
-from consilium.client.rpc.staff_names import PRACTITIONERS_MAX, Question, SignedNames, StaffName
+from consilium.client.rpc.staff_names import PRACTITIONERS_MAX, SignedNames, StaffName, StaffNamesRequest
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
 
 NAME_CHARS_MAX: Final = 64
@@ -31,7 +31,7 @@ class NamesValue(msgspec.Struct, frozen=True):
 
 
 async def staff_names(
-    rpc: RpcClient, institution: bytes, encryption_key: bytes, asked: Question
+    rpc: RpcClient, institution: bytes, encryption_key: bytes, asked: StaffNamesRequest
 ) -> SignedNames:
     """Request staff names from an institution through any node. The caller must verify the response's signature."""
     params = {

@@ -22,7 +22,7 @@ _SAID: Final = Tag("consilium/staff-names/1")
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class StaffNamesRequest:
     """A request for practitioners' names.
 
     `asker` is or represents one of the `patients`, and signs `digest` with `key`.

@@ -20,7 +20,7 @@ from typing import Any
 
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
-from consilium.client.transactions.batching import Keep, Part, keeping, tell
+from consilium.client.transactions.batching import BatchPart, Keep, combined_keep, resolve_parts
 from consilium.ledger.transaction import Operation, Transaction, Verified
 
 Act = Callable[[Session], Awaitable[Any]]
@@ -31,7 +31,7 @@ async def as_one(session: Session, *acts: Act) -> tuple[Any, ...]:
 
     If any fails, the first error is raised after all have finished.
     """
-    joint = _Joint(session, len(acts))
+    joint = _AtomicGroup(session, len(acts))
     tasks = [asyncio.create_task(joint.perform(place, act)) for place, act in enumerate(acts)]
     try:
         await asyncio.wait(tasks)
@@ -45,7 +45,7 @@ async def as_one(session: Session, *acts: Act) -> tuple[Any, ...]:
     return tuple(one.result() for one in tasks)
 
 
-class _Joint:
+class _AtomicGroup:
     """The shared state of an atomic group. `missing` counts the functions that have neither submitted nor finished."""
 
     def __init__(self, session: Session, missing: int) -> None:
@@ -53,11 +53,11 @@ class _Joint:
         self.failure: BaseException | None = None
         self._is_taken = False
         self._missing = missing
-        self._parts: dict[int, Part] = {}
+        self._parts: dict[int, BatchPart] = {}
 
     async def perform(self, place: int, act: Act) -> Any:
         """Run the function at index `place` with its own session."""
-        own = _OfOne(self, place)
+        own = _MemberSession(self, place)
         try:
             result = await act(own)
         except Exception as error:
@@ -67,7 +67,7 @@ class _Joint:
             await self._count()
         return result
 
-    async def submit(self, place: int, part: Part) -> Committed:
+    async def submit(self, place: int, part: BatchPart) -> Committed:
         """Add a function's operations to the joint transaction and wait for its outcome."""
         if self.failure is not None:
             raise self.failure
@@ -103,7 +103,7 @@ class _Joint:
         operations = [operation for part in parts for operation in part.operations]
         certified = any(part.certified for part in parts)
         submitting = asyncio.create_task(
-            self.session.submit(operations, certified=certified, keep=keeping(parts))
+            self.session.submit(operations, certified=certified, keep=combined_keep(parts))
         )
         try:
             await asyncio.wait([submitting])
@@ -111,13 +111,13 @@ class _Joint:
             submitting.cancel()  # has no effect unless the caller was cancelled
         self.failure = submitting.exception()
         self._is_taken = self.failure is None
-        tell(parts, submitting)
+        resolve_parts(parts, submitting)
 
 
-class _OfOne(Session):
+class _MemberSession(Session):
     """The session given to one function of an atomic group."""
 
-    def __init__(self, joint: _Joint, place: int) -> None:
+    def __init__(self, joint: _AtomicGroup, place: int) -> None:
         of_all = joint.session
         super().__init__(
             of_all.rpc,
@@ -138,7 +138,7 @@ class _OfOne(Session):
             return await self._joint.submit_alone(operations, certified, keep)
         self.has_submitted = True
         answer = asyncio.get_running_loop().create_future()
-        return await self._joint.submit(self._place, Part(operations, certified, keep, answer))
+        return await self._joint.submit(self._place, BatchPart(operations, certified, keep, answer))
 
     async def send(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
         """Send an already signed transaction through the underlying session."""

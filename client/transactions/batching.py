@@ -40,7 +40,7 @@ GATHERED_S: Final = 0.005
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Part:
+class BatchPart:
     """One caller's operations in a batch, with the future that receives their outcome."""
 
     operations: Sequence[Operation]
@@ -59,7 +59,7 @@ class Together(Session):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         """Accept the same arguments as `Session`."""
         super().__init__(*arguments, **options)
-        self._parts: list[Part] = []
+        self._parts: list[BatchPart] = []
         self._handing_in: set[asyncio.Task[None]] = set()
         self._asking: asyncio.Task[int] | None = None
 
@@ -77,7 +77,7 @@ class Together(Session):
         `keep` may receive a transaction that includes other callers' operations, and a second one if that is
         rejected.
         """
-        part = Part(operations, certified, keep, asyncio.get_running_loop().create_future())
+        part = BatchPart(operations, certified, keep, asyncio.get_running_loop().create_future())
         self._parts.append(part)
         if len(self._parts) == 1:
             task = asyncio.create_task(self._hand_in())
@@ -90,10 +90,12 @@ class Together(Session):
         parts, self._parts = self._parts, []
         await asyncio.gather(*map(self._as_one, _groups(parts)))
 
-    async def _as_one(self, parts: Sequence[Part]) -> None:
+    async def _as_one(self, parts: Sequence[BatchPart]) -> None:
         operations = [operation for part in parts for operation in part.operations]
         certified = any(part.certified for part in parts)
-        submitting = asyncio.create_task(super().submit(operations, certified=certified, keep=keeping(parts)))
+        submitting = asyncio.create_task(
+            super().submit(operations, certified=certified, keep=combined_keep(parts))
+        )
         await asyncio.wait([submitting])
         error = submitting.exception()
         is_refused = isinstance(error, RefusedByLedger) or (
@@ -102,10 +104,10 @@ class Together(Session):
         if is_refused and len(parts) > 1:
             await asyncio.gather(*(self._as_one([part]) for part in parts))
             return
-        tell(parts, submitting)
+        resolve_parts(parts, submitting)
 
 
-def keeping(parts: Sequence[Part]) -> Keep:
+def combined_keep(parts: Sequence[BatchPart]) -> Keep:
     """Return a callback that passes the signed transaction to each part's `keep`."""
 
     async def keep(signed: Verified[Transaction]) -> None:
@@ -116,7 +118,7 @@ def keeping(parts: Sequence[Part]) -> Keep:
     return keep
 
 
-def tell(parts: Sequence[Part], submitted: asyncio.Task[Committed]) -> None:
+def resolve_parts(parts: Sequence[BatchPart], submitted: asyncio.Task[Committed]) -> None:
     """Resolve each part's future with its share of the joint transaction's outcome."""
     error, start = submitted.exception(), 0
     for part in parts:
@@ -130,9 +132,9 @@ def tell(parts: Sequence[Part], submitted: asyncio.Task[Committed]) -> None:
         start = end
 
 
-def _groups(parts: Sequence[Part]) -> list[list[Part]]:
+def _groups(parts: Sequence[BatchPart]) -> list[list[BatchPart]]:
     """Group parts, in order, so that each group fits in one transaction."""
-    groups: list[list[Part]] = []
+    groups: list[list[BatchPart]] = []
     count = room = 0
     for part in parts:
         count += len(part.operations)

@@ -19,7 +19,7 @@ from typing import Final, Generic, Literal, Protocol, TypeVar
 from consilium.client import private_data
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Keep, NotAdmitted, RefusedByLedger, Session
-from consilium.contracts.kernel.letters import LetterKind
+from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation, Transaction, Verified, verify_transaction
 

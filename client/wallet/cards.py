@@ -100,7 +100,7 @@ def new_one_time_key() -> str:
             return "-".join(key[at : at + 4] for at in range(0, KEY_CHARS, 4))
 
 
-def place_of(one_time_key: str) -> bytes:
+def one_time_key_hash(one_time_key: str) -> bytes:
     """Validate a one-time key and return the hash under which a node stores its card. Raises Refused
     `patients.bad_card`.
 

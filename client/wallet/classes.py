@@ -97,7 +97,7 @@ def class_map_of(
     return ClassMap(CLASS_MAP_VERSION, chain_id, wallet.identity, tuple(entries))
 
 
-def hidden_anew(chain_id: bytes, wallet: Wallet, known: ClassMap) -> list[bytes]:
+def recommit_classes(chain_id: bytes, wallet: Wallet, known: ClassMap) -> list[bytes]:
     """Recompute the category commitments with a new wallet's blinding values, ordered by compartment id.
 
     Once they are on the chain, the new wallet's recovery phrase can recover the class map.

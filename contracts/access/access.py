@@ -235,7 +235,7 @@ def _request(body: AccessRequest, context: OperationContext) -> Decision:
     if len(codec.encode(decision)) > RESULT_BYTES_MAX:
         raise Refused("access.too_many_compartments", "the decision would exceed the size limit of a result")
     DECISIONS.put(context.state, decision, context.transaction, operation_bytes(context.operation))
-    _tell(decision, context)
+    _log_decision(decision, context)
     return decision
 
 
@@ -301,7 +301,7 @@ def _verdict(
     )
 
 
-def _tell(decision: Decision, context: OperationContext) -> None:
+def _log_decision(decision: Decision, context: OperationContext) -> None:
     by_patient: dict[bytes | None, list[AccessLine]] = {}
     for index, verdict in enumerate(decision.verdicts):
         line = AccessLine(
@@ -327,7 +327,7 @@ def _tell(decision: Decision, context: OperationContext) -> None:
             first=0,
             lines=lines,
         )
-        accounting.tell_decided(data, context)
+        accounting.log_decided(data, context)
 
 
 def _give_notice(decision: Decision, context: OperationContext) -> None:
@@ -386,7 +386,7 @@ def still_stands(state: StateReader, decision: Decision, verdict: Verdict, time_
         consent = CONSENTS.get(state, verdict.ground)
         if consent is None or not permits_still(state, consent, time_ms):
             return "access.consent_ended"
-    return None if _again(state, decision, verdict, time_ms).allow else "access.not_allowed"
+    return None if _reevaluate(state, decision, verdict, time_ms).allow else "access.not_allowed"
 
 
 def permits_record(
@@ -401,7 +401,7 @@ def permits_record(
 
     `conditions` are the decrypted consent conditions by digest. A missing condition counts against the reader.
     """
-    return _again(state, decision, verdict, time_ms, record, conditions).allow
+    return _reevaluate(state, decision, verdict, time_ms, record, conditions).allow
 
 
 def owed_conditions(
@@ -414,7 +414,7 @@ def owed_conditions(
     if verdict.patient is None:
         return {}
     owed: dict[bytes, list[bytes]] = {
-        digest: [] for digest in _again(state, decision, verdict, time_ms).obligations
+        digest: [] for digest in _reevaluate(state, decision, verdict, time_ms).obligations
     }
     for identifier, consent in gather(state, decision.reader, verdict.patient, time_ms).consents:
         if consent.obligations is not None and consent.obligations in owed:
@@ -423,7 +423,7 @@ def owed_conditions(
     return owed
 
 
-def _again(
+def _reevaluate(
     state: StateReader,
     decision: Decision,
     verdict: Verdict,

@@ -347,7 +347,7 @@ def _opened(data: SummaryDisclosed) -> Opened:
 # --- writing --------------------------------------------------------------------------------------------------------
 
 
-def tell_decided(data: AccessDecided, context: OperationContext) -> None:
+def log_decided(data: AccessDecided, context: OperationContext) -> None:
     """Append verdicts to the patient's accounting and emit the event, filling in `data.first`."""
     if data.patient is not None:
         first = _enter(data.patient, _decided(data), context)
@@ -356,7 +356,7 @@ def tell_decided(data: AccessDecided, context: OperationContext) -> None:
     DECIDED.emit(context, subjects, data)
 
 
-def tell_released(data: RecordsReleased, context: OperationContext) -> None:
+def log_released(data: RecordsReleased, context: OperationContext) -> None:
     """Append a release to the patient's accounting and emit the event, filling in `data.number`."""
     number = _enter(data.patient, [_released(data)], context)
     subjects = [
@@ -365,14 +365,14 @@ def tell_released(data: RecordsReleased, context: OperationContext) -> None:
     RELEASED.emit(context, subjects, msgspec.structs.replace(data, number=number))
 
 
-def tell_consulted(data: AccountingConsulted, context: OperationContext) -> None:
+def log_consulted(data: AccountingConsulted, context: OperationContext) -> None:
     """Append a consultation to the patient's accounting and emit the event, filling in `data.number`."""
     number = _enter(data.patient, [_consulted(data)], context)
     subjects = [one for one in (data.patient, data.reader, data.institution) if one is not None]
     CONSULTED.emit(context, list(dict.fromkeys(subjects)), msgspec.structs.replace(data, number=number))
 
 
-def tell_opened(data: SummaryDisclosed, context: OperationContext) -> None:
+def log_opened(data: SummaryDisclosed, context: OperationContext) -> None:
     """Append offline emergency access to the patient's accounting and emit the event, filling in `data.number`."""
     number = _enter(data.patient, [_opened(data)], context)
     subjects = dict.fromkeys((data.patient, data.opener, data.second, data.institution))

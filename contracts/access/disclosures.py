@@ -197,7 +197,7 @@ def _attest_one(one: AttestedRelease, context: OperationContext) -> None:
         records=one.records,
         released_ms=one.released_ms,
     )
-    accounting.tell_released(released, context)
+    accounting.log_released(released, context)
 
 
 # --- consulting -----------------------------------------------------------------------------------------------------
@@ -252,7 +252,7 @@ def _consult(body: ConsultAccounting, context: OperationContext) -> Consultation
         basis=basis,
         credential=consultation.credential,
     )
-    accounting.tell_consulted(told, context)
+    accounting.log_consulted(told, context)
     return consultation
 
 

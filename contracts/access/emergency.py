@@ -267,8 +267,8 @@ def declare(body: Declare, context: OperationContext) -> None:
         is_reported=False,
     )
     GLASSES.put(state, glass, body.glass)
-    _let_be_found(body.glass, glass, context)
-    owe_review(body.glass, glass, context)
+    _index_emergency(body.glass, glass, context)
+    queue_review(body.glass, glass, context)
     told = Declared(body.glass, body.reason, body.not_after, glass.review_due_ms)
     subjects = [body.patient, context.sender, clinician.sponsor]
     DECLARED.emit(context, subjects if glass.second is None else [*subjects, glass.second], told)
@@ -302,7 +302,7 @@ def _require_persons(
     credentials.require_held(state, body.credential, context.sender, context.key, employers, context.time_ms)
 
 
-def _let_be_found(identifier: bytes, glass: Glass, context: OperationContext) -> None:
+def _index_emergency(identifier: bytes, glass: Glass, context: OperationContext) -> None:
     current = [
         one
         for one, value in glasses_between(context.state, glass.patient, glass.clinician)
@@ -316,7 +316,7 @@ def _let_be_found(identifier: bytes, glass: Glass, context: OperationContext) ->
     OPENED.put(context.state, Opened([*current, identifier]), glass.patient, glass.clinician)
 
 
-def owe_review(identifier: bytes, glass: Glass, context: OperationContext) -> None:
+def queue_review(identifier: bytes, glass: Glass, context: OperationContext) -> None:
     """Queue an emergency for review.
 
     If the list is full, drop the oldest entry, so that a backlog never blocks emergency care.

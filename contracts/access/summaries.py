@@ -47,7 +47,7 @@ from consilium.contracts.people import (
     preferences,
     representation,
 )
-from consilium.contracts.records.keepers import note_beside
+from consilium.contracts.records.keepers import note_patient_keeper
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag, is_group_point, verify
@@ -337,7 +337,7 @@ def _place(body: PlaceSummary, context: OperationContext) -> None:
     if key is None or current is None or current.key != body.key:
         raise Refused("summary.unknown_key", body.key.hex())
     identity.require(state, key.institution)
-    note_beside(state, key.institution, body.patient)
+    note_patient_keeper(state, key.institution, body.patient)
     placed = Summary(
         summary=body.summary,
         key=body.key,
@@ -401,7 +401,7 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
         is_reported=False,
     )
     emergency.GLASSES.put(state, glass, entry.glass)
-    emergency.owe_review(entry.glass, glass, context)
+    emergency.queue_review(entry.glass, glass, context)
     told = SummaryOpened(
         entry.glass, entry.sequence, entry.reason, entry.opened_ms, body.returned_ms, due_ms, late, sound
     )
@@ -409,7 +409,7 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
     OPENED.emit(context, list(subjects), told)
     by = (opener, second, entry.institution)
     disclosed = accounting.SummaryDisclosed(entry.patient, 0, *by, entry.glass, entry.reason, entry.opened_ms)
-    accounting.tell_opened(disclosed, context)
+    accounting.log_opened(disclosed, context)
 
 
 def _require_speaks_for(patient: bytes, context: OperationContext) -> None:

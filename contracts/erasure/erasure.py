@@ -21,7 +21,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.contracts.erasure.forgetting import (
+from consilium.contracts.erasure.erasure_types import (
     ATTESTED,
     CARRIED,
     CONTESTED,
@@ -296,10 +296,10 @@ def _erase_places(asked: Erasure, identifier: bytes, context: OperationContext) 
         following = records.EPOCHS.get(state, asked.compartment, number)
         ended_ms = following.begun_ms if following is not None else context.time_ms
         stone = Tombstone(identifier, asked.epoch, ended_ms, spared)
-        _leave(ERASED_COMPARTMENTS, stone, asked.compartment, state)
+        _add_tombstone(ERASED_COMPARTMENTS, stone, asked.compartment, state)
     else:
         stone = Tombstone(identifier, records.EPOCH_MAX, context.time_ms, spared)
-        _leave(ERASED_PATIENTS, stone, asked.patient, state)
+        _add_tombstone(ERASED_PATIENTS, stone, asked.patient, state)
     return _done(asked, kept, holders, told, context)
 
 
@@ -323,7 +323,7 @@ def _places(asked: Erasure, state: StateReader) -> list[tuple[bytes, int, int]]:
     return places
 
 
-def _leave(slot: Slot[Tombstones], stone: Tombstone, place: bytes, state: Overlay) -> None:
+def _add_tombstone(slot: Slot[Tombstones], stone: Tombstone, place: bytes, state: Overlay) -> None:
     """Add a tombstone, replacing those that it subsumes."""
     earlier = slot.get(state, place)
     left = [one for one in (earlier.stones if earlier is not None else []) if not _within(one, stone)]

@@ -16,8 +16,8 @@ from enum import IntEnum
 from typing import Any, Final, Generic, TypeVar
 
 from consilium.contracts.kernel import keys
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.rooms import RoomKind
+from consilium.contracts.kernel.private_data_kinds import LetterKind
+from consilium.contracts.kernel.signaling_kinds import RoomKind
 from consilium.contracts.kernel.weights import ORDINARY
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken, Refusal as Refusal, Refused, declared as declared

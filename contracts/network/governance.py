@@ -149,7 +149,7 @@ def propose(proposal_id: bytes, change: Votable, context: OperationContext) -> V
     _require_voter(current, context)
     if PROPOSALS.get(context.state, proposal_id) is not None:
         raise Refused("governance.proposal_taken", proposal_id.hex())
-    _check(_of_today(change, context.state), current, context)
+    _check(_retargeted(change, context.state), current, context)
     _count_open(proposal_id, context)
     expires_ms = context.time_ms + PROPOSAL_LIFETIME_MS
     proposal = Proposal(change, context.sender, expires_ms, [context.sender], [], "open")
@@ -196,7 +196,7 @@ def _settle(
     proposal: Proposal, proposal_id: bytes, kind: EventKind, context: OperationContext
 ) -> VoteCounted:
     current = _current(context)
-    change = _of_today(proposal.change, context.state)
+    change = _retargeted(proposal.change, context.state)
     quota = needed(change, current, context.state, context.height)
     approving = _weight(proposal.approvals, current)
     if approving >= quota:
@@ -214,7 +214,7 @@ def _settle(
     return counted
 
 
-def _of_today(change: Votable, state: StateReader) -> Votable:
+def _retargeted(change: Votable, state: StateReader) -> Votable:
     """Retarget a removal to the validator's newest key, so that replacing the key cannot evade the vote."""
     if isinstance(change, RemoveValidator):
         return RemoveValidator(newest_key(state, change.key))

@@ -240,7 +240,7 @@ def _switch(body: SwitchRules, context: OperationContext) -> SwitchChanged:
         found, approvals=approvals, is_accepted=found.is_accepted or weight >= validators.quorum
     )
     kind = APPROVED if found.approvals else PROPOSED
-    return _keep(changed, kind, context)
+    return _store_switch(changed, kind, context)
 
 
 def _equipped(body: Equipped, context: OperationContext) -> SwitchChanged:
@@ -256,7 +256,7 @@ def _equipped(body: Equipped, context: OperationContext) -> SwitchChanged:
     changed = msgspec.structs.replace(
         found, equipped=having, is_equipped=found.is_equipped or len(having) >= validators.quorum
     )
-    return _keep(changed, EQUIPPED, context)
+    return _store_switch(changed, EQUIPPED, context)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -309,7 +309,7 @@ def _proposed(body: SwitchRules, context: OperationContext) -> Switch:
     return Switch(body.name, body.version, body.from_ms, [], [], False, body.version == 0)
 
 
-def _keep(switch: Switch, kind: EventKind, context: OperationContext) -> SwitchChanged:
+def _store_switch(switch: Switch, kind: EventKind, context: OperationContext) -> SwitchChanged:
     """Store an upgrade and emit its event.
 
     Only active and recently lapsed past upgrades are retained; events hold the rest.

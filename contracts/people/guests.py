@@ -6,7 +6,7 @@ relationships or additional keys. The guest's key expires automatically, and the
 ledger does not know who the guest is.
 
 The link has its own key, called the *door*. Nodes store the guest's keys as encrypted private data
-(`contracts.kernel.letters`), and return it for the link key and the correct passcode.
+(`contracts.kernel.private_data_kinds`), and return it for the link key and the correct passcode.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ import msgspec
 
 from consilium.contracts.kernel import fields, keys
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.kernel.operation import (
     ID_BYTES,
     Contract,
@@ -27,6 +26,7 @@ from consilium.contracts.kernel.operation import (
     Rank,
     Slot,
 )
+from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.people import identity
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag, verify

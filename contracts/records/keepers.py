@@ -64,7 +64,7 @@ def note_keepers(state: Overlay, keeping: Sequence[bytes], compartment: bytes, e
         KEEPERS.put(state, Keepers([*listed, *new]), compartment, epoch)
 
 
-def note_beside(state: Overlay, keeper: bytes, patient: bytes) -> None:
+def note_patient_keeper(state: Overlay, keeper: bytes, patient: bytes) -> None:
     """Record that an institution stores patient-level data other than records.
 
     Raises Refused `erasure.erased` or `records.too_many_keepers`.

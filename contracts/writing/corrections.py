@@ -17,7 +17,7 @@ import msgspec
 
 from consilium.contracts.access import access, accounting
 from consilium.contracts.erasure import erasure
-from consilium.contracts.erasure.forgetting import (
+from consilium.contracts.erasure.erasure_types import (
     ERASURES,
     RECORDS_PER_ERASURE_MAX,
     CarryOutErasure,
@@ -127,7 +127,9 @@ def _correct(body: Correct, context: OperationContext) -> None:
     before = VERSIONS.get(state, body.outdated) or Version(1, None, None)
     if before.later != body.record:
         _supersede(body, before, context)
-        CORRECTED.emit(context, _told(patient, author), Corrected(body.record, body.outdated, patient))
+        CORRECTED.emit(
+            context, _unique_subjects(patient, author), Corrected(body.record, body.outdated, patient)
+        )
     context.charge(weights.FACT * len(body.readings))
     told: set[bytes] = set()
     for reading in body.readings:
@@ -138,11 +140,11 @@ def _correct(body: Correct, context: OperationContext) -> None:
         if decision.reader in told:
             continue
         told.add(decision.reader)
-        subjects = _told(decision.reader, decision.institution)
+        subjects = _unique_subjects(decision.reader, decision.institution)
         READ_BEFORE.emit(context, subjects, Corrected(body.record, body.outdated, patient))
 
 
-def _told(*who: bytes | None) -> list[bytes]:
+def _unique_subjects(*who: bytes | None) -> list[bytes]:
     return list(dict.fromkeys(one for one in who if one is not None))
 
 

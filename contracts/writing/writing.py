@@ -173,7 +173,7 @@ STOPPED: Final = EventKind("writing.stopped", Stopped)
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def apart(written: Written | None) -> int:
+def confirmation_rank(written: Written | None) -> int:
     """Return a bundle's confirmation rank: 0 if confirmed or older than write bases, 1 if unconfirmed, 2 if hidden."""
     if written is None or written.is_confirmed:
         return 0

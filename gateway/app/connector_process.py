@@ -13,7 +13,7 @@ import structlog
 
 from consilium.client.operations.consent.preferences import preferences_of
 from consilium.client.session import Session
-from consilium.gateway.app.sidecar import Beside, end_task, joined
+from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import opened
 from consilium.gateway.smart.clients import is_safe
@@ -22,14 +22,14 @@ from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.crypto import Tag
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.signals import Deadline, heard
-from consilium.runtime.threads import PartedThreads, share_interpreter
+from consilium.runtime.threads import ComponentExecutor, share_interpreter
 
 _SECRET: Final = Tag("consilium/following/1")
 _log: Final = structlog.get_logger("gateway")
 
 
 def follow(
-    beside: Beside, source: Source, *, tls: ssl.SSLContext | None, is_once: bool, is_confirmed: bool
+    beside: SidecarConfig, source: Source, *, tls: ssl.SSLContext | None, is_once: bool, is_confirmed: bool
 ) -> int:
     """Run the connector until SIGTERM or Ctrl-C, and return the number of changes.
 
@@ -46,7 +46,7 @@ def follow(
 
     async def run() -> int | None:
         loop, following = asyncio.get_running_loop(), asyncio.current_task()
-        loop.set_default_executor(PartedThreads())
+        loop.set_default_executor(ComponentExecutor())
 
         def end() -> None:
             deadline.begin()
@@ -67,18 +67,18 @@ def follow(
 
 
 async def _follow(
-    beside: Beside, source: Source, tls: ssl.SSLContext | None, *, is_once: bool, is_confirmed: bool
+    beside: SidecarConfig, source: Source, tls: ssl.SSLContext | None, *, is_once: bool, is_confirmed: bool
 ) -> int:
     config = beside.config
     async with AsyncExitStack() as stack:
-        at_node = await stack.enter_async_context(joined(beside))
+        at_node = await stack.enter_async_context(connect_sidecar(beside))
         rounds = await stack.enter_async_context(
             opened(
                 source,
                 at_node.road,
                 config.data_dir,
                 _SECRET.digest(beside.institution.root),
-                OptedOut(
+                OptOutCheck(
                     at_node.institution,
                     IntakeJournal(config.folder / JOURNAL_FILE),
                     config.intake.record_number_systems,
@@ -114,7 +114,7 @@ async def _first(following: Coroutine[Any, Any, int | None], running: Iterable[a
         await end_task(task)
 
 
-class OptedOut:
+class OptOutCheck:
     """Checks whether a patient has opted out on the ledger, matching by medical record number."""
 
     def __init__(self, session: Session, journal: IntakeJournal, systems: list[str]) -> None:

@@ -14,7 +14,7 @@ from consilium.client.operations.identity import sessions
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people.sessions import SESSION_MS_MAX
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.core.subscribers import Subscriber
 from consilium.ledger.errors import Refused
 
@@ -23,14 +23,14 @@ SPARE_MS: Final = 60_000
 """A margin for clock skew, subtracted from the maximum session length."""
 
 
-class OneAsker:
+class DevAuthenticator:
     """Implements `Askers` and `Subscribers` for a single development token."""
 
-    def __init__(self, asker: Asker, token: str) -> None:
+    def __init__(self, asker: FhirRequester, token: str) -> None:
         self._asker = asker
         self.token = token
 
-    async def asker(self, token: str) -> Asker:
+    async def asker(self, token: str) -> FhirRequester:
         """Return the requester if the token matches. Raises Refused `gateway.unauthorised`."""
         if not hmac.compare_digest(token.encode(), self.token.encode()):
             raise Refused("gateway.unauthorised", "the token is not valid")
@@ -44,12 +44,12 @@ class OneAsker:
         """Return whether the subscriber is the token's practitioner."""
         return who.practitioner == self._asker.session.identity and not who.client
 
-    async def again(self, who: Subscriber) -> Asker | None:
+    async def again(self, who: Subscriber) -> FhirRequester | None:
         """Return the requester if the subscriber is the token's practitioner."""
         return self._asker if self.stands(who) else None
 
 
-async def begin(institution: Session, practitioner: bytes) -> OneAsker:
+async def begin(institution: Session, practitioner: bytes) -> DevAuthenticator:
     """Start a session for one of the institution's practitioners, and create its token."""
     shift = Wallet.create("gateway", "practitioner")
     until_ms = await institution.tip_ms() + SESSION_MS_MAX - SPARE_MS
@@ -61,4 +61,4 @@ async def begin(institution: Session, practitioner: bytes) -> OneAsker:
         clock_ms=lambda: institution.clock_ms,
         sender=practitioner,
     )
-    return OneAsker(Asker(session), secrets.token_urlsafe(TOKEN_BYTES))
+    return DevAuthenticator(FhirRequester(session), secrets.token_urlsafe(TOKEN_BYTES))

@@ -22,36 +22,40 @@ from consilium.client.session import Session
 from consilium.config import gateway_address
 from consilium.config.loader import Config
 from consilium.config.portal_address import addresses
-from consilium.config.reload import ENDPOINT, Reloads
+from consilium.config.reload import ENDPOINT, ConfigReloader
 from consilium.config.sections import LoginSection
 from consilium.config.staff_names import note_login
 from consilium.gateway.app import dev_auth
-from consilium.gateway.app.mllp_listener import open_to_messages
-from consilium.gateway.app.server import Own, serve
-from consilium.gateway.app.settings_check import require_sound, warn_of_plain_http
-from consilium.gateway.app.sidecar import Beside, end_task, joined
-from consilium.gateway.bulk.match.others import Asked
+from consilium.gateway.app.mllp_listener import running_mllp_listener
+from consilium.gateway.app.server import InstitutionContext, serve
+from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
+from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
+from consilium.gateway.bulk.match.network_match import ReachableInstitutions
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.core.subscribers import Subscribers
-from consilium.gateway.rest.authentication import Askers
+from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.smart.wiring import opened
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ledger.errors import Refused
 from consilium.runtime.locks import folder_lock
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.net.certificate import Certificate
-from consilium.runtime.net.http_listener import Entrance
+from consilium.runtime.net.http_listener import HttpListener
 from consilium.runtime.net.ports import Reservation
 from consilium.runtime.signals import Deadline, heard, until_eof
-from consilium.runtime.threads import PartedThreads, share_interpreter
+from consilium.runtime.threads import ComponentExecutor, share_interpreter
 
 LOCK_FOLDER: Final = "endpoint"
 """The subfolder that is locked while an endpoint runs."""
 
 
 def run_in_foreground(
-    beside: Beside, tried: bytes | None, say: Callable[[dict[str, Any]], None], *, stop_on_eof: bool = False
+    beside: SidecarConfig,
+    tried: bytes | None,
+    say: Callable[[dict[str, Any]], None],
+    *,
+    stop_on_eof: bool = False,
 ) -> None:
     """Run the endpoint until SIGTERM, Ctrl-C or, with `stop_on_eof`, the end of standard input.
 
@@ -64,14 +68,14 @@ def run_in_foreground(
     config = beside.config
     configure_logging(config.log.level, config.log.format)
     log_uncaught()
-    require_sound(config.gateway, is_tried=tried is not None)
+    validate_gateway_settings(config.gateway, is_tried=tried is not None)
     warn_of_plain_http(config.gateway)
     deadline = Deadline()
 
     async def run() -> None:
         stop, loop = asyncio.Event(), asyncio.get_running_loop()
-        loop.set_default_executor(PartedThreads())
-        reloads = Reloads(config, ENDPOINT)
+        loop.set_default_executor(ComponentExecutor())
+        reloads = ConfigReloader(config, ENDPOINT)
 
         def on_loop(what: Callable[[], object]) -> None:
             with contextlib.suppress(RuntimeError):  # The loop is closed if the endpoint has already stopped.
@@ -95,34 +99,38 @@ def run_in_foreground(
 
 
 async def _run(
-    beside: Beside,
+    beside: SidecarConfig,
     tried: bytes | None,
     say: Callable[[dict[str, Any]], None],
     stop: asyncio.Event,
-    reloads: Reloads,
+    reloads: ConfigReloader,
 ) -> None:
     config, section = beside.config, beside.config.gateway
     async with AsyncExitStack() as stack:
-        at_node = await stack.enter_async_context(joined(beside))
+        at_node = await stack.enter_async_context(connect_sidecar(beside))
         institution, road = at_node.institution, at_node.road
         asked = [await stack.enter_async_context(one.client()) for one in beside.institutions]
         certificate = None
         if section.tls_certificate:
             certificate = Certificate(*_pair(config), section="gateway")
-        own = [asyncio.create_task(reloads.run(partial(_take, certificate)), name="gateway.configuration")]
+        own = [
+            asyncio.create_task(
+                reloads.run(partial(_reload_certificate, certificate)), name="gateway.configuration"
+            )
+        ]
         if certificate is not None:
             own.append(asyncio.create_task(certificate.watch(), name="gateway.certificate"))
         for task in own:
             stack.push_async_callback(end_task, task)
         if section.mllp_port:
-            await stack.enter_async_context(open_to_messages(config, institution, road))
+            await stack.enter_async_context(running_mllp_listener(config, institution, road))
         held = stack.enter_context(Reservation(0 if section.port else 1))
         port = section.port or held.ports[0]
         held.yield_to_nodes()
         url = section.url.rstrip("/") or f"{'https' if certificate else 'http'}://localhost:{port}/fhir"
         folder = config.data_dir / FOLDER
         folder.mkdir(mode=0o700, exist_ok=True)
-        stack.enter_context(_alone(folder))
+        stack.enter_context(_exclusive_lock(folder))
         hospital = Hospital(
             folder=folder,
             names=beside.names,
@@ -133,7 +141,7 @@ async def _run(
         told = {"url": url}
         if tried is not None:
             one = await dev_auth.begin(institution, tried)
-            askers: Askers = one
+            askers: TokenResolver = one
             subscribers: Subscribers = one
             smart = None
             told["token"] = one.token
@@ -152,18 +160,20 @@ async def _run(
             askers, subscribers = smart.askers, smart.standing
 
         def listening() -> None:
-            gateway_address.leave(config.data_dir, gateway_address.Word(port, url))
-            stack.callback(gateway_address.take_back, config.data_dir)
+            gateway_address.publish_address(config.data_dir, gateway_address.Word(port, url))
+            stack.callback(gateway_address.remove_address, config.data_dir)
             say(told)
 
         await serve(
             section,
-            Own(institution, at_node.custodians, url, road, config.folder, plugins.staff_actions()),
+            InstitutionContext(
+                institution, at_node.custodians, url, road, config.folder, plugins.staff_actions()
+            ),
             hospital,
             askers,
             subscribers,
             smart,
-            lambda server: Entrance(server, section.host, port, certificate),
+            lambda server: HttpListener(server, section.host, port, certificate),
             stop,
             listening,
             [*at_node.running, *own],
@@ -184,14 +194,14 @@ def _pair(config: Config) -> tuple[str, str]:
     return str(config.folder / section.tls_certificate), str(config.folder / section.tls_key)
 
 
-async def _take(certificate: Certificate | None, fresh: Config) -> None:
+async def _reload_certificate(certificate: Certificate | None, fresh: Config) -> None:
     """Reload the configured certificate. Switching between HTTP and TLS changes the URL, so it needs a restart."""
     if certificate is not None and fresh.gateway.tls_certificate:
         await asyncio.to_thread(certificate.take, *_pair(fresh))
 
 
 @contextlib.contextmanager
-def _alone(folder: Path) -> Iterator[None]:
+def _exclusive_lock(folder: Path) -> Iterator[None]:
     """Lock out a second endpoint, which would delete this one's exports. Raises Refused `store.locked`."""
     held = folder / LOCK_FOLDER  # Client registration briefly locks `folder` itself.
     held.mkdir(mode=0o700, exist_ok=True)
@@ -207,7 +217,7 @@ def _login(config: Config) -> LoginSection:
     return msgspec.structs.replace(section, client_secret=str(config.folder / section.client_secret))
 
 
-async def _members(session: Session, named: Sequence[RpcClient]) -> Asked:
+async def _members(session: Session, named: Sequence[RpcClient]) -> ReachableInstitutions:
     """Return the institutions that answer: the named ones, or else all, through the session's node."""
     found = await institutions.probe(named or await institutions.all_nodes(session.rpc))
-    return Asked([Member(*one) for one in found.clients.items()], len(found.errors))
+    return ReachableInstitutions([Member(*one) for one in found.clients.items()], len(found.errors))

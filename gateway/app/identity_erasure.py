@@ -16,7 +16,7 @@ from consilium.gateway.mllp.message_store import STANDING_FILE, Standing
 from consilium.ingest.identity_erasure import Destroyed, destroy_mapping
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue import erasure
-from consilium.ingest.queue.contents import Sealing
+from consilium.ingest.queue.contents import QueueCipher
 from consilium.ingest.queue.patients import keys_of, mark_of
 
 
@@ -28,7 +28,7 @@ def unlink(config: Config, institution: Wallet, patient: bytes, wallets: Path | 
     Raises:
         Refused: `records.journal_unusable`, `wallet.unwritable`, `receiving.*` or `mllp.unusable`.
     """
-    sealing, folder = Sealing(institution), config.folder
+    sealing, folder = QueueCipher(institution), config.folder
     journal = folder / JOURNAL_FILE
     known = IntakeJournal(journal).known(patient) if journal.exists() else None
     if known is not None:

@@ -12,22 +12,24 @@ import structlog
 from consilium.client.session import Session
 from consilium.config.loader import Config
 from consilium.gateway.core.settings import FOLDER
-from consilium.gateway.mllp.handler import Taking
+from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.listener import Listener
 from consilium.gateway.mllp.message_store import STANDING_FILE, Standing
-from consilium.gateway.mllp.record_ids import Names
+from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.gateway.mllp.settings import networks
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
-from consilium.ingest.matching.merge_assertions import SAID, accounts, command, told
-from consilium.ingest.queue.api import Road
-from consilium.ingest.readers.reader import Claim
+from consilium.ingest.matching.merge_assertions import SAID, accounts, command, describe_action
+from consilium.ingest.queue.api import IngestionQueue
+from consilium.ingest.readers.reader import MergeAssertion
 from consilium.runtime.net.certificate import Certificate
 
 _log = structlog.get_logger("gateway")
 
 
 @asynccontextmanager
-async def open_to_messages(config: Config, institution: Session, road: Road) -> AsyncIterator[Listener]:
+async def running_mllp_listener(
+    config: Config, institution: Session, road: IngestionQueue
+) -> AsyncIterator[Listener]:
     """Run the MLLP listener for the duration of the context.
 
     Raises:
@@ -39,12 +41,12 @@ async def open_to_messages(config: Config, institution: Session, road: Road) -> 
     folder = config.data_dir / FOLDER
     folder.mkdir(mode=0o700, exist_ok=True)
     standing = Standing(folder / STANDING_FILE)
-    taking = Taking(
+    taking = MessageHandler(
         road,
-        Names(institution.wallet.root),
+        RecordIds(institution.wallet.root),
         standing,
         lambda: institution.clock_ms,
-        lambda claim: _tell(config, claim),
+        lambda claim: _log_merge_assertion(config, claim),
     )
 
     def tls() -> ssl.SSLContext | None:
@@ -77,7 +79,7 @@ def _certificate(config: Config) -> Certificate | None:
     )
 
 
-def _tell(config: Config, claim: Claim) -> None:
+def _log_merge_assertion(config: Config, claim: MergeAssertion) -> None:
     """Log a merge or link assertion, with the command that the operator can run after verifying it."""
     journal = IntakeJournal(config.folder / JOURNAL_FILE)
     sides = [
@@ -85,4 +87,4 @@ def _tell(config: Config, claim: Claim) -> None:
         for numbers in (claim.patient, claim.other)
     ]
     typed = command(claim, sides, str(config.folder), config.folder / config.intake.patients_folder)
-    _log.warning("mllp.two_patients", says=SAID[claim.says], remedy=told(claim, sides, typed))
+    _log.warning("mllp.two_patients", says=SAID[claim.says], remedy=describe_action(claim, sides, typed))

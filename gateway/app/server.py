@@ -12,35 +12,35 @@ from typing import Any, Final, Protocol
 import structlog
 from aiohttp import web
 
-from consilium.appkit.staff_actions import Desks
+from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.gateway.bulk import wiring
-from consilium.gateway.bulk.wiring import Hospital, Lists
+from consilium.gateway.bulk.wiring import BulkOperations, Hospital
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import Charts
-from consilium.gateway.charts.watcher import Watch
+from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.gateway.consent import routes as deciding
-from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import Drafts
-from consilium.gateway.core.capability import Served
+from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.settings import DRAFTS_FOLDER, Settings
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
-from consilium.gateway.rest.authentication import Askers
+from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.metrics import add_metrics
-from consilium.gateway.rest.reads import Accepted
+from consilium.gateway.rest.reads import PendingWriteReader
 from consilium.gateway.search import routes as searching
 from consilium.gateway.smart.wiring import Smart
-from consilium.gateway.staff import actions as desks, standing
-from consilium.gateway.staff.routes import Staffroom
+from consilium.gateway.staff import actions as desks, chart_status
+from consilium.gateway.staff.routes import StaffWorkspace
 from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
 from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import routes as writing
-from consilium.gateway.writes.fresh import Fresh
-from consilium.ingest.queue.api import Road
+from consilium.gateway.writes.pending_writes import PendingWrites
+from consilium.ingest.queue.api import IngestionQueue
 from consilium.ledger.errors import Refused
 
 SWEPT_S: Final = 1.0
@@ -51,7 +51,7 @@ SHUTDOWN_S: Final = 5.0
 KEEPALIVE_S: Final = 60.0
 HEALTH_S: Final = 2.0
 
-SERVED: Final[Sequence[Served]] = (
+SERVED: Final[Sequence[DeclaredCapabilities]] = (
     reads.SERVED,
     searching.SERVED,
     writing.SERVED,
@@ -64,7 +64,7 @@ SERVED: Final[Sequence[Served]] = (
 _log = structlog.get_logger("gateway")
 
 
-class Door(Protocol):
+class HttpListenerPort(Protocol):
     """The endpoint's HTTP listener, implemented by `runtime.net.http_listener`."""
 
     def open(self) -> None:
@@ -78,7 +78,7 @@ class Door(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Own:
+class InstitutionContext:
     """The institution's resources that the endpoint uses.
 
     Attributes:
@@ -93,19 +93,19 @@ class Own:
     session: Session
     custodians: Sequence[RpcClient]
     url: str
-    road: Road
+    road: IngestionQueue
     folder: Path
-    desks: Desks
+    desks: StaffActionsByApplication
 
 
 def routes_of(
-    askers: Askers,
+    askers: TokenResolver,
     charts: Charts,
     health: Callable[[], Awaitable[dict[str, Any]]],
     *parts: Iterable[web.RouteDef],
-    served: Sequence[Served] = SERVED,
+    served: Sequence[DeclaredCapabilities] = SERVED,
     names: Names = NO_NAMES,
-    fresh: Accepted | None = None,
+    fresh: PendingWriteReader | None = None,
 ) -> list[web.RouteDef]:
     """Return all routes. The first match wins, so the routes for any resource type come last.
 
@@ -121,12 +121,12 @@ def routes_of(
 
 async def serve(
     settings: Settings,
-    own: Own,
+    own: InstitutionContext,
     hospital: Hospital,
-    askers: Askers,
+    askers: TokenResolver,
     subscribers: Subscribers,
     smart: Smart | None,
-    door: Callable[[web.Server], Door],
+    door: Callable[[web.Server], HttpListenerPort],
     stop: asyncio.Event,
     listening: Callable[[], None],
     beside: Sequence[asyncio.Task[None]] = (),
@@ -142,8 +142,8 @@ async def serve(
         return session.clock_ms
 
     charts = OpenCharts(own.custodians, memory_bytes_max=settings.memory_bytes, clock_ms=clock_ms)
-    lists = Lists(hospital, charts, session.identity, clock_ms)
-    accountings = Accountings()
+    lists = BulkOperations(hospital, charts, session.identity, clock_ms)
+    accountings = AccountingCache()
     charts.followers += [lists.exports, accountings]
     drafts = Drafts(hospital.folder / DRAFTS_FOLDER)
     subscriptions = Subscriptions(
@@ -160,7 +160,7 @@ async def serve(
         networks=settings.hook_networks,
         is_tried=smart is None,
     )
-    fresh = Fresh(own.road, charts, session.chain_id, session.identity, clock_ms)
+    fresh = PendingWrites(own.road, charts, session.chain_id, session.identity, clock_ms)
     routes = routes_of(
         askers,
         charts,
@@ -168,16 +168,18 @@ async def serve(
         smart.routes if smart else (),
         subscriptions.routes,
         deciding.routes(askers, drafts, accountings),
-        Staffroom(smart.at_portal, session, hospital.folder, smart.staff.everybody).routes() if smart else (),
+        StaffWorkspace(smart.at_portal, session, hospital.folder, smart.staff.everybody).routes()
+        if smart
+        else (),
         desks.routes(smart.at_portal, session, own.folder, own.desks) if smart else (),
-        standing.routes(smart.at_portal, charts) if smart else (),
+        chart_status.routes(smart.at_portal, charts) if smart else (),
         lists.routes(askers),
         writing.routes(askers, charts, own.road, fresh),
         served=[*SERVED, smart.served] if smart else SERVED,
         names=hospital.names,
         fresh=fresh,
     )
-    entrances: list[Door] = []
+    entrances: list[HttpListenerPort] = []
 
     def heard(protocol: object) -> None:
         for one in entrances:
@@ -188,7 +190,7 @@ async def serve(
     add_metrics(app, lambda: _health(session.rpc, charts))
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
-    watch = Watch(session.rpc, session.chain_id, charts)
+    watch = RevocationWatcher(session.rpc, session.chain_id, charts)
     own_tasks = [
         asyncio.create_task(_sweep(charts), name="gateway.sweep"),
         asyncio.create_task(watch.run(), name="gateway.watch"),

@@ -21,7 +21,7 @@ END: Final = "/fhir"
 _log = structlog.get_logger("gateway")
 
 
-def require_sound(section: GatewaySection, *, is_tried: bool) -> None:
+def validate_gateway_settings(section: GatewaySection, *, is_tried: bool) -> None:
     """Validate the section. `is_tried` means that a development token is in use, which requires a loopback host.
 
     Raises:

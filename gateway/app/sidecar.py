@@ -14,12 +14,12 @@ from consilium.client.session import Session
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import Config
 from consilium.ingest.queue import wiring as receiving
-from consilium.ingest.queue.pipeline import Receiving, recording_beside
+from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ledger.genesis import Genesis
 from consilium.runtime.clock import named_clock, wall_ms
 
 
-class Reached(Protocol):
+class NodeAddress(Protocol):
     """A node that is reachable by RPC."""
 
     @property
@@ -31,7 +31,7 @@ class Reached(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Beside:
+class SidecarConfig:
     """The configuration of a sidecar process and its node.
 
     `custodians` and `institutions` (queried for patient discovery) are nodes that the operator specified. If they
@@ -41,14 +41,14 @@ class Beside:
     config: Config
     genesis: Genesis
     institution: InstitutionWallet
-    node: Reached
-    custodians: Sequence[Reached]
-    institutions: Sequence[Reached] = ()
+    node: NodeAddress
+    custodians: Sequence[NodeAddress]
+    institutions: Sequence[NodeAddress] = ()
     names: Names = field(default_factory=lambda: NO_NAMES)
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class SidecarConnections:
     """A sidecar's live connections: its session, the configured custodians (own node first) and the ingestion
     pipeline.
 
@@ -57,12 +57,12 @@ class Joined:
 
     institution: Session
     custodians: Sequence[RpcClient]
-    road: Receiving
+    road: IngestionPipeline
     running: Sequence[asyncio.Task[None]]
 
 
 @asynccontextmanager
-async def joined(beside: Beside) -> AsyncIterator[Joined]:
+async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnections]:
     """Connect to the node, and run the ingestion pipeline and the wallet reloader. Raises as `receiving.opened`."""
     async with AsyncExitStack() as stack:
         rpc = await stack.enter_async_context(beside.node.client())
@@ -75,10 +75,10 @@ async def joined(beside: Beside) -> AsyncIterator[Joined]:
         institution = Session(rpc, beside.genesis, beside.institution, clock_ms=clock_ms)
         named = [rpc, *others] if beside.custodians else []
         road = await stack.enter_async_context(receiving.opened(beside.config, institution, named))
-        recording = await stack.enter_async_context(recording_beside(road))
+        recording = await stack.enter_async_context(background_recording(road))
         wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet)
-        yield Joined(institution, named, road, (recording, wallet))
+        yield SidecarConnections(institution, named, road, (recording, wallet))
 
 
 async def end_task(task: asyncio.Task[Any]) -> None:

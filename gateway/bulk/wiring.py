@@ -11,21 +11,27 @@ from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.gateway.bulk.export.jobs import Exports
-from consilium.gateway.bulk.match.others import Members, nobody
-from consilium.gateway.bulk.routes import exporting, matching, of_one, of_people, of_wards
-from consilium.gateway.bulk.routes.parts import Parts
-from consilium.gateway.bulk.wards.kept import KeptLists
-from consilium.gateway.bulk.wards.members import KnownPatients, Nobody
+from consilium.gateway.bulk.match.network_match import Members, nobody
+from consilium.gateway.bulk.routes import (
+    bulk_export,
+    list_members,
+    matching,
+    patient_documents,
+    patient_lists,
+)
+from consilium.gateway.bulk.routes.dependencies import RouteDependencies
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.bulk.wards.members import KnownPatients, NoKnownPatients
 from consilium.gateway.charts.chart import Charts
-from consilium.gateway.core.capability import Served
-from consilium.gateway.rest.authentication import Askers
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.rest.authentication import TokenResolver
 
-SERVED: Final[Sequence[Served]] = (
-    of_one.SERVED,
-    of_people.SERVED,
-    of_wards.SERVED,
+SERVED: Final[Sequence[DeclaredCapabilities]] = (
+    patient_documents.SERVED,
+    list_members.SERVED,
+    patient_lists.SERVED,
     matching.SERVED,
-    exporting.SERVED,
+    bulk_export.SERVED,
 )
 LISTS_FOLDER, EXPORTS_FOLDER = "lists", "exports"
 
@@ -36,12 +42,12 @@ class Hospital:
 
     folder: Path
     names: Names = field(default_factory=lambda: NO_NAMES)
-    known: KnownPatients = field(default_factory=Nobody)
+    known: KnownPatients = field(default_factory=NoKnownPatients)
     systems: Sequence[str] = ()
     members: Members = nobody
 
 
-class Lists:
+class BulkOperations:
     """The whole-chart routes and their export jobs. The caller must register `exports` with the chart cache."""
 
     def __init__(
@@ -52,11 +58,11 @@ class Lists:
         self._charts = charts
         self._clock_ms = clock_ms
 
-    def routes(self, askers: Askers) -> list[web.RouteDef]:
+    def routes(self, askers: TokenResolver) -> list[web.RouteDef]:
         """Return the routes. Register them before the generic read routes."""
         hospital = self._hospital
-        lists = KeptLists(hospital.folder / LISTS_FOLDER)
-        parts = Parts(
+        lists = PatientListStore(hospital.folder / LISTS_FOLDER)
+        parts = RouteDependencies(
             askers,
             self._charts,
             self._clock_ms,
@@ -65,9 +71,9 @@ class Lists:
             systems=hospital.systems,
         )
         return [
-            *of_one.routes(parts),
-            *of_people.routes(parts, lists),
-            *of_wards.routes(parts, lists),
+            *patient_documents.routes(parts),
+            *list_members.routes(parts, lists),
+            *patient_lists.routes(parts, lists),
             *matching.routes(parts, hospital.members),
-            *exporting.routes(parts, lists, self.exports),
+            *bulk_export.routes(parts, lists, self.exports),
         ]

@@ -51,7 +51,7 @@ _encoder: Final = msgspec.json.Encoder(decimal_format="number")
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class ChartRecord:
     """A decrypted record. `first` is the id of its oldest version, and `number` counts its versions from 1."""
 
     record: bytes
@@ -72,7 +72,7 @@ class Written:
 
 
 @dataclass(slots=True)
-class Arranged:
+class AssembledChart:
     """A chart's current entries and older versions, as `OpenChart` takes them."""
 
     entries: list[Entry] = field(default_factory=list)
@@ -83,21 +83,23 @@ class Arranged:
 class _Part:
     """A record with its raw JSON members and its id in the chart."""
 
-    written: Written
+    written: ChartRecord
     members: dict[str, msgspec.Raw]
     type: str
     id: str = ""
 
 
-def arrange(chain_id: bytes, patient: bytes, own: bytes, found: Sequence[Written]) -> Arranged:
+def assemble_chart(
+    chain_id: bytes, patient: bytes, own: bytes, found: Sequence[ChartRecord]
+) -> AssembledChart:
     """Assemble a chart from records in recording order. `own` is the reading institution.
 
     Records that are not FHIR resources become Binary resources. This is CPU-heavy, so run it off the event loop.
     """
     parts = [_part(one) for one in found]
     _give_ids(parts, patient, own)
-    names = _Names(parts, patient)
-    arranged = Arranged()
+    names = _ReferenceMap(parts, patient)
+    arranged = AssembledChart()
     standing: set[tuple[str, str]] = set()
     for part in parts:
         entry = _entry(part, chain_id, names)
@@ -109,11 +111,11 @@ def arrange(chain_id: bytes, patient: bytes, own: bytes, found: Sequence[Written
     for versions in arranged.older.values():
         versions.sort(key=lambda one: int(one.version), reverse=True)
     if ("Patient", patient.hex()) not in standing:
-        arranged.entries.insert(0, nameless(patient))
+        arranged.entries.insert(0, placeholder_patient(patient))
     return arranged
 
 
-def nameless(patient: bytes) -> Entry:
+def placeholder_patient(patient: bytes) -> Entry:
     """Return a minimal Patient with only the ledger id, for a chart without a readable Patient resource."""
     identifier = patient.hex()
     resource = {
@@ -126,7 +128,7 @@ def nameless(patient: bytes) -> Entry:
     return Entry("Patient", identifier, "1", resource, body, b"", b"", 0, body=body)
 
 
-def _part(one: Written) -> _Part:
+def _part(one: ChartRecord) -> _Part:
     try:
         members = _members.decode(one.payload)
         kind = msgspec.json.decode(members["resourceType"])
@@ -135,7 +137,7 @@ def _part(one: Written) -> _Part:
     return _Part(one, members, kind if isinstance(kind, str) else one.type)
 
 
-def _binary(one: Written) -> dict[str, msgspec.Raw]:
+def _binary(one: ChartRecord) -> dict[str, msgspec.Raw]:
     """Wrap a non-FHIR record, such as a PDF, in a Binary resource."""
     return {
         "resourceType": msgspec.Raw(b'"Binary"'),
@@ -167,7 +169,7 @@ def _give_ids(parts: Sequence[_Part], patient: bytes, own: bytes) -> None:
                 part.id = patient.hex()
 
 
-class _Names:
+class _ReferenceMap:
     """Maps each author's references to ids in the chart."""
 
     def __init__(self, parts: Sequence[_Part], patient: bytes) -> None:
@@ -218,7 +220,7 @@ def _text(raw: msgspec.Raw | None) -> str:
     return found if isinstance(found, str) else ""
 
 
-def _entry(part: _Part, chain_id: bytes, names: _Names) -> Entry:
+def _entry(part: _Part, chain_id: bytes, names: _ReferenceMap) -> Entry:
     one = part.written
     given = part.members.get("meta")
     meta = _meta(one, None if given is None else _values.decode(given), chain_id)
@@ -244,7 +246,7 @@ def _entry(part: _Part, chain_id: bytes, names: _Names) -> Entry:
     )
 
 
-def _mapped(raw: bytes, author: bytes, names: _Names, *, about: bool) -> bytes:
+def _mapped(raw: bytes, author: bytes, names: _ReferenceMap, *, about: bool) -> bytes:
     """Rewrite the references in a raw JSON member to the chart's ids."""
 
     def lead(match: re.Match[bytes]) -> bytes:
@@ -260,7 +262,7 @@ def _mapped(raw: bytes, author: bytes, names: _Names, *, about: bool) -> bytes:
     return _NAMED.sub(lead, raw)
 
 
-def _meta(one: Written, given: Any, chain_id: bytes) -> dict[str, Any]:
+def _meta(one: ChartRecord, given: Any, chain_id: bytes) -> dict[str, Any]:
     """Return the author's `meta` with the endpoint's version, timestamp and origin."""
     meta: dict[str, Any] = dict(given) if isinstance(given, dict) else {}
     origin: list[dict[str, Any]] = [

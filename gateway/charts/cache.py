@@ -15,12 +15,12 @@ from typing import Final, Protocol
 from consilium.client.operations.charts.decisions import ENDED
 from consilium.client.rpc import RpcClient
 from consilium.gateway.charts.chart import OpenChart
-from consilium.gateway.charts.polling import Polls
+from consilium.gateway.charts.polling import PollingDetector
 from consilium.gateway.charts.records import ChartReader, ReadChart
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
-from consilium.runtime.transient_errors import is_away
+from consilium.runtime.transient_errors import is_transient_error
 
 MEMORY_BYTES_MAX: Final = 512 * 1024 * 1024
 PATIENTS_AT_ONCE: Final = 8
@@ -31,7 +31,7 @@ _Key = tuple[tuple[bytes, str, bytes | None], bytes]
 
 
 @dataclass(slots=True)
-class _Kept:
+class _CachedChart:
     """A cached chart, with its reader and the reader's institution."""
 
     read: ReadChart
@@ -41,7 +41,7 @@ class _Kept:
     """Whether newer records may be missing from the chart."""
 
 
-class Follower(Protocol):
+class EvictionListener(Protocol):
     """A holder of data derived from open charts, such as exports. `OpenCharts` forwards its evictions to it."""
 
     @property
@@ -80,12 +80,12 @@ class OpenCharts:
         self._reader = ChartReader(custodians, clock_ms)
         self._memory_bytes_max = memory_bytes_max
         self._clock_ms = clock_ms
-        self._kept: OrderedDict[_Key, _Kept] = OrderedDict()
+        self._kept: OrderedDict[_Key, _CachedChart] = OrderedDict()
         self._opening: dict[_Key, asyncio.Task[OpenChart]] = {}
         self._outdated: set[_Key] = set()
         """The charts that got new records while they were being opened."""
-        self._polls: Polls[_Key] = Polls()
-        self.followers: list[Follower] = []
+        self._polls: PollingDetector[_Key] = PollingDetector()
+        self.followers: list[EvictionListener] = []
         self.is_told = True
         """Whether revocation events are arriving. If not, other institutions' records are neither opened nor kept."""
         self._closed: Counter[bytes] = Counter()
@@ -93,12 +93,12 @@ class OpenCharts:
 
     # --- opening ----------------------------------------------------------------------------------------------------
 
-    async def open(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """See `Charts`. Concurrent requests share one decision. Also raises Refused `gateway.ended`."""
         if asker.patient is not None and asker.patient != patient:
             raise Refused("gateway.denied")
         key = (asker.whose, patient)
-        kept = self._standing(key)
+        kept = self._cached(key)
         if kept is not None:
             self._polls.note(key)
             if not (kept.is_behind and self.is_told):
@@ -114,7 +114,7 @@ class OpenCharts:
             self._polls.note(key)
         return chart
 
-    async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """See `Charts`."""
         room = asyncio.Semaphore(PATIENTS_AT_ONCE)
 
@@ -130,10 +130,10 @@ class OpenCharts:
         found = await asyncio.gather(*(one(patient) for patient in dict.fromkeys(patients)))
         return [chart for chart in found if chart is not None]
 
-    def opened(self, asker: Asker) -> list[OpenChart]:
+    def opened(self, asker: FhirRequester) -> list[OpenChart]:
         """See `Charts`."""
         mine = [key for key in reversed(self._kept) if key[0] == asker.whose]
-        found = [self._standing(key) for key in mine if asker.patient in (None, key[1])]
+        found = [self._cached(key) for key in mine if asker.patient in (None, key[1])]
         return [kept.read.chart for kept in found if kept is not None]
 
     def _done(self, key: _Key) -> None:
@@ -142,14 +142,14 @@ class OpenCharts:
         if not self._opening:
             self._closed.clear()
 
-    async def _open(self, asker: Asker, patient: bytes, key: _Key) -> OpenChart:
+    async def _open(self, asker: FhirRequester, patient: bytes, key: _Key) -> OpenChart:
         session = asker.session
         try:
             institution = (await session.identity_of(session.identity)).sponsor or session.identity
             async for _ in OPEN_RETRY.schedule():
                 concerned = (patient, session.identity, institution)
                 before = [self._closed[one] for one in concerned]
-                known = self._standing(key)
+                known = self._cached(key)
                 try:
                     read = await self._reader.read(
                         asker, patient, institution, known.read if known else None, is_told=self.is_told
@@ -160,12 +160,12 @@ class OpenCharts:
                     continue  # A custodian saw the revocation first, so request a new decision.
                 if before == [self._closed[one] for one in concerned]:
                     is_behind = read.is_behind or key in self._outdated
-                    self._keep(key, _Kept(read, session.identity, institution, is_behind))
+                    self._keep(key, _CachedChart(read, session.identity, institution, is_behind))
                     return read.chart
         except Refused as refusal:
-            if not is_away(refusal):
+            if not is_transient_error(refusal):
                 raise
-            before_it = self._standing(key)
+            before_it = self._cached(key)
             if before_it is not None:  # Fall back to the cached chart, which may lack newer records.
                 return before_it.read.chart
             raise Refused("gateway.unreachable", str(refusal)) from None
@@ -175,7 +175,7 @@ class OpenCharts:
 
     # --- caching ------------------------------------------------------------------------------------------------------
 
-    def _standing(self, key: _Key) -> _Kept | None:
+    def _cached(self, key: _Key) -> _CachedChart | None:
         """Return an unexpired cached chart and mark it as most recently used."""
         kept = self._kept.get(key)
         if kept is None:
@@ -186,13 +186,13 @@ class OpenCharts:
         self._kept.move_to_end(key)
         return kept
 
-    def _keep(self, key: _Key, kept: _Kept) -> None:
+    def _keep(self, key: _Key, kept: _CachedChart) -> None:
         self._kept[key] = kept
         self._kept.move_to_end(key)
         while len(self._kept) > 1 and self.memory_bytes > self._memory_bytes_max:
-            self._forget(self._least_missed())
+            self._forget(self._eviction_candidate())
 
-    def _least_missed(self) -> _Key:
+    def _eviction_candidate(self) -> _Key:
         """Choose the least recently used chart of the requester who uses most memory, so that an export evicts only
         its own.
         """
@@ -269,7 +269,7 @@ class OpenCharts:
             if key[1] == patient:
                 one.is_behind = True
 
-    def is_behind(self, asker: Asker, patient: bytes) -> bool:
+    def is_behind(self, asker: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester's cached chart is absent or may lack new records."""
         kept = self._kept.get((asker.whose, patient))
         return kept is None or kept.is_behind

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -76,7 +76,7 @@ class OpenChart:
 class Charts(Protocol):
     """Access to open charts, implemented by `cache.OpenCharts`."""
 
-    async def open(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Return a chart from the cache, or request a new access decision.
 
         Raises:
@@ -84,10 +84,10 @@ class Charts(Protocol):
         """
         ...
 
-    async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Open several charts, each decided and logged separately. Denied patients are omitted."""
         ...
 
-    def opened(self, asker: Asker) -> list[OpenChart]:
+    def opened(self, asker: FhirRequester) -> list[OpenChart]:
         """Return the requester's cached charts, most recently used first, without contacting the network."""
         ...

@@ -29,7 +29,7 @@ QUESTION: Final[ContextVar[str]] = ContextVar("question", default="")
 _K = TypeVar("_K", bound=Hashable)
 
 
-class Polls(Generic[_K]):
+class PollingDetector(Generic[_K]):
     """Counts repeated requests per open chart, and remembers the polled requests of expired charts."""
 
     def __init__(self) -> None:

@@ -21,11 +21,11 @@ from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
 from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
 from consilium.contracts.records import records
-from consilium.gateway.charts.assembly import Arranged, Written, arrange, nameless
+from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import OpenChart
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_away
+from consilium.runtime.transient_errors import is_transient_error
 
 PARSED_FACTOR: Final = 10
 """The estimated ratio of a resource's memory use, including its index, to its stored size."""
@@ -68,7 +68,7 @@ class ReadChart:
         patient = self.chart.patient
         entries = [entry for entry in self.chart if entry.decision is None]
         if all((entry.type, entry.id) != ("Patient", patient.hex()) for entry in entries):
-            entries.insert(0, nameless(patient))
+            entries.insert(0, placeholder_patient(patient))
         older = {
             place: [entry for entry in versions if entry.decision is None]
             for place, versions in self.chart.older.items()
@@ -98,7 +98,13 @@ class ChartReader:
         self._clock_ms = clock_ms
 
     async def read(
-        self, asker: Asker, patient: bytes, institution: bytes, before: ReadChart | None, *, is_told: bool
+        self,
+        asker: FhirRequester,
+        patient: bytes,
+        institution: bytes,
+        before: ReadChart | None,
+        *,
+        is_told: bool,
     ) -> ReadChart:
         """Read a chart, reusing the records in `before`. Other institutions' records are read only if `is_told`.
 
@@ -127,9 +133,9 @@ class ChartReader:
             raise Refused("gateway.denied")
         read = [*known, *((one, None) for one in ours), *theirs.opened]
 
-        def arranged() -> Arranged:
+        def arranged() -> AssembledChart:
             standing = {one.record for one in newest_lines(lines, shown)}
-            return arrange(session.chain_id, patient, institution, _written(lines, standing, read))
+            return assemble_chart(session.chain_id, patient, institution, _written(lines, standing, read))
 
         made = await asyncio.to_thread(arranged)
         until_ms = self._clock_ms() + RELEASE_WINDOW_MS if before is None else before.chart.until_ms
@@ -137,7 +143,7 @@ class ChartReader:
         return ReadChart(chart, read, denied | theirs.denied, is_behind)
 
     async def _others(
-        self, asker: Asker, patient: bytes, wanted: Sequence[bytes], *, alone: bool, is_told: bool
+        self, asker: FhirRequester, patient: bytes, wanted: Sequence[bytes], *, alone: bool, is_told: bool
     ) -> _Found | Refused:
         """Read other institutions' records. If the network is unavailable, return the error instead of raising it.
 
@@ -155,12 +161,12 @@ class ChartReader:
         except TimeoutError:
             return Refused("gateway.unreachable", f"no access decision within {OPENING_S:g} s")
         except Refused as refusal:
-            if not is_away(refusal):
+            if not is_transient_error(refusal):
                 raise
             return Refused("gateway.unreachable", str(refusal))
         return found
 
-    async def _decided(self, asker: Asker, wanted: Sequence[bytes], found: _Found) -> None:
+    async def _decided(self, asker: FhirRequester, wanted: Sequence[bytes], found: _Found) -> None:
         """Read slice by slice. A record that does not open counts as denied, unless a custodian was unavailable: the
         next request then asks again. If nothing opened during such an outage, this raises the custodian's error."""
         errors: list[Refused] = []
@@ -185,14 +191,14 @@ class ChartReader:
             found.denied = set(wanted).difference(one.record for one, _ in found.opened)
 
 
-async def _own(asker: Asker, patient: bytes, wanted: Sequence[bytes]) -> Sequence[Opened]:
+async def _own(asker: FhirRequester, patient: bytes, wanted: Sequence[bytes]) -> Sequence[Opened]:
     if not wanted:
         return ()
     read = await own_records.read_own(asker.session, asker.purpose, patient, wanted, partial=True)
     return read.opened
 
 
-async def _ask_for_all(asker: Asker, patient: bytes, found: _Found) -> None:
+async def _ask_for_all(asker: FhirRequester, patient: bytes, found: _Found) -> None:
     """Request the patient's compartments, so that the attempt is logged whether or not records exist."""
     session = asker.session
     known = await session.state(records.PATIENTS, patient)
@@ -218,7 +224,7 @@ def _written(
     lines: Sequence[RecordLine],
     standing: Collection[bytes],
     opened: Iterable[Read],
-) -> list[Written]:
+) -> list[ChartRecord]:
     """Combine decrypted records with their ledger metadata, in recording order.
 
     Only readable versions are numbered, and a record is omitted if its current version is hidden. Otherwise version
@@ -235,7 +241,7 @@ def _written(
         versions = [before for before in _chain(line.record, earlier) if before in read]
         header = one.header.fields
         found.append(
-            Written(
+            ChartRecord(
                 record=one.record,
                 author=line.author,
                 recorded_ms=line.anchored_ms,

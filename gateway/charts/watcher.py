@@ -21,7 +21,7 @@ from consilium.client.events import EventCursor
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, needed_height
 from consilium.contracts.access import consent, emergency, mandates, treatment
-from consilium.contracts.erasure import forgetting
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.operation import EventKind
 from consilium.contracts.network import roles
@@ -51,7 +51,7 @@ _ENDING: Final[tuple[EventKind, ...]] = (
     preferences.CHANGED,
     representation.DISMISSED,
     takeover.COMPLETED,
-    forgetting.CARRIED,
+    erasure_types.CARRIED,
     records.EPOCH_BEGUN,
     writing.HIDDEN_BY,
     credentials.REVOKED,
@@ -68,7 +68,7 @@ _NEWS: Final = (records.COMPLETED, corrections.CORRECTED, writing.CONFIRMED_BY)
 KINDS: Final = tuple(one.name for one in (*_ENDING, *_FOR_ALL, *_NEWS))
 
 
-class Watch:
+class RevocationWatcher:
     """Watches ledger events and the node's sync status, and evicts charts accordingly."""
 
     def __init__(
@@ -85,9 +85,9 @@ class Watch:
         self._hears = self._is_whole = False
         self.told = asyncio.Event()
         """Set once revocations can be detected."""
-        self._say()
+        self._update_cache()
 
-    def _say(self) -> None:
+    def _update_cache(self) -> None:
         """Tell the cache whether revocations can be detected."""
         self._charts.is_told = self._hears and self._is_whole
         if self._charts.is_told:
@@ -100,7 +100,7 @@ class Watch:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow())
             group.create_task(self._follow_certified())
-            group.create_task(self._doubt())
+            group.create_task(self._check_sync())
 
     async def _follow(self) -> None:
         """Act on each event as soon as it is committed. A revocation must not wait for the next block."""
@@ -109,14 +109,14 @@ class Watch:
                 height = int((await self._rpc.status())["height"])
                 # The subscription below covers every later block.
                 self._hears = True
-                self._say()
+                self._update_cache()
                 async for item in self._rpc.subscribe(Cursor(height + 1, -1), KINDS, give_up_s=LOST_S):
-                    self._hear(item.event.kind, item.event.subjects)
+                    self._handle_event(item.event.kind, item.event.subjects)
             except Refused as refusal:
                 if self._hears:
                     _log.warning("gateway.events_lost", code=refusal.code, detail=refusal.detail)
                 self._hears = False
-                self._say()
+                self._update_cache()
             await asyncio.sleep(LOST_S)
 
     async def _follow_certified(self) -> None:
@@ -129,15 +129,15 @@ class Watch:
                     self._charts.note_news(item.event.subjects[0])
             await asyncio.sleep(LOST_S)
 
-    def _hear(self, kind: str, subjects: Sequence[bytes]) -> None:
+    def _handle_event(self, kind: str, subjects: Sequence[bytes]) -> None:
         if kind in _FOR_ALL_NAMES:
             self._charts.close_all()
         elif kind in _NEWS_NAMES:
             self._charts.note_news(subjects[0])
         else:
-            self._charts.close_of(subjects[0], erased=kind == forgetting.CARRIED.name)
+            self._charts.close_of(subjects[0], erased=kind == erasure_types.CARRIED.name)
 
-    async def _doubt(self) -> None:
+    async def _check_sync(self) -> None:
         """Check with the validators that the node is in sync, while other institutions' records are open."""
         confirmed_s = -CONFIRMED_S
         while True:
@@ -147,7 +147,7 @@ class Watch:
             is_whole = self._monotonic() - confirmed_s < CONFIRMED_S - ASKED_EVERY_S
             if is_whole is not self._is_whole:
                 self._is_whole = is_whole
-                self._say()
+                self._update_cache()
                 if not is_whole:
                     _log.warning("gateway.network_silent")
             await asyncio.sleep(ASKED_EVERY_S)

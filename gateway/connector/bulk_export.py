@@ -18,13 +18,13 @@ import msgspec
 import structlog
 
 from consilium.gateway.connector.capabilities import json_of
-from consilium.gateway.connector.http_client import FHIR_JSON, GONE, Answer, Asking
+from consilium.gateway.connector.http_client import FHIR_JSON, GONE, Answer, SourceClient
 from consilium.gateway.connector.pages import page_of
 from consilium.gateway.connector.polling import OVERLAP_S
-from consilium.gateway.connector.refetch import Again
+from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.search import moment
-from consilium.gateway.connector.state_store import Known
-from consilium.gateway.connector.submission import Handing
+from consilium.gateway.connector.state_store import SyncStateStore
+from consilium.gateway.connector.submission import ChangeSubmitter
 from consilium.gateway.connector.versions import PATIENT, Version, is_own, readable
 from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
 from consilium.ledger.errors import Refused
@@ -45,10 +45,12 @@ _SINCE: Final = "exported"
 _log: Final = structlog.get_logger("gateway")
 
 
-class Exporting:
+class BulkExportClient:
     """Runs Bulk Data exports on the source server and submits their resources."""
 
-    def __init__(self, asking: Asking, known: Known, handing: Handing, again: Again) -> None:
+    def __init__(
+        self, asking: SourceClient, known: SyncStateStore, handing: ChangeSubmitter, again: ResourceRefetcher
+    ) -> None:
         self._asking = asking
         self._known = known
         self._handing = handing

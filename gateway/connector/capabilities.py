@@ -12,7 +12,7 @@ import msgspec
 
 from consilium.formats.fhir.definitions import resource_types
 from consilium.formats.fhir.values import parts
-from consilium.gateway.connector.http_client import GONE, Answer, Asking
+from consilium.gateway.connector.http_client import GONE, Answer, SourceClient
 from consilium.gateway.connector.versions import PATIENT, is_own
 from consilium.ledger.errors import Refused
 
@@ -22,7 +22,7 @@ _EXPORTS: Final = frozenset({"export", "group-export", "patient-export"})
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class ServerCapabilities:
     """The source server's features.
 
     `types` are the searchable patient-related types, with Patient first. `histories` are the types with a
@@ -39,7 +39,7 @@ class Served:
         return self.has_history or kind in self.histories
 
 
-async def served(asking: Asking) -> Served:
+async def fetch_capabilities(asking: SourceClient) -> ServerCapabilities:
     """Fetch and parse the server's CapabilityStatement. Raises Refused `following.*`."""
     answer = await asking.read(f"{asking.source.base}/metadata", also=GONE)
     said = {} if answer.status in GONE else json_of(answer, "")
@@ -51,7 +51,7 @@ async def served(asking: Asking) -> Served:
     every = sorted(one for one in resource_types() if is_own(one))
     rest = next((one for one in parts(said.get("rest")) if one.get("mode", "server") == "server"), None)
     if rest is None:
-        return Served(_ordered(every, asking.source.types))
+        return ServerCapabilities(_ordered(every, asking.source.types))
     resources = {one.get("type"): one for one in parts(rest.get("resource"))}
     searched = [one for one in every if "search-type" in _codes(resources.get(one, {}))]
     operations = [
@@ -59,7 +59,7 @@ async def served(asking: Asking) -> Served:
         for where in (rest, *resources.values())
         for one in parts(where.get("operation"))
     ]
-    return Served(
+    return ServerCapabilities(
         _ordered(searched, asking.source.types),
         frozenset(one for one in every if "history-type" in _codes(resources.get(one, {}))),
         "history-system" in _codes(rest),

@@ -11,13 +11,13 @@ from datetime import timedelta
 from typing import Final
 from urllib.parse import urlencode
 
-from consilium.gateway.connector.capabilities import Served
-from consilium.gateway.connector.http_client import Asking
+from consilium.gateway.connector.capabilities import ServerCapabilities
+from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.pages import page_of
 from consilium.gateway.connector.polling import OVERLAP_S
-from consilium.gateway.connector.refetch import Again
+from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.search import PAGE_ENTRIES, moment, server_time
-from consilium.gateway.connector.state_store import Known
+from consilium.gateway.connector.state_store import SyncStateStore
 from consilium.ledger.errors import Refused
 
 PAGES_MAX: Final = 100_000
@@ -26,12 +26,12 @@ PAGES_MAX: Final = 100_000
 class Deletions:
     """Reads the server's history and submits its deletions."""
 
-    def __init__(self, asking: Asking, known: Known, again: Again) -> None:
+    def __init__(self, asking: SourceClient, known: SyncStateStore, again: ResourceRefetcher) -> None:
         self._asking = asking
         self._known = known
         self._again = again
 
-    async def follow(self, served: Served) -> int:
+    async def follow(self, served: ServerCapabilities) -> int:
         """Submit the deletions since the last cycle and return their number. Raises Refused `following.*`."""
         return sum([await self._of(where, where in served.types) for where in _places(served)])
 
@@ -62,7 +62,7 @@ class Deletions:
         return changed
 
 
-def _places(served: Served) -> Iterator[str]:
+def _places(served: ServerCapabilities) -> Iterator[str]:
     if served.has_history:
         yield "all"
     else:

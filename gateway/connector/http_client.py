@@ -55,14 +55,14 @@ class Answer:
     headers: Mapping[str, str]
 
 
-class Fails(Refused):
+class InternalServerError(Refused):
     """The server returned status 500, which may be transient or specific to this request."""
 
     def __init__(self, detail: str) -> None:
         super().__init__("following.unreachable", detail)
 
 
-class Busy(Refused):
+class ServerBusy(Refused):
     """The server returned status 429 or 503. `after_s` is the delay that it requested."""
 
     def __init__(self, detail: str, after_s: float) -> None:
@@ -70,7 +70,7 @@ class Busy(Refused):
         self.after_s = after_s
 
 
-class Asking:
+class SourceClient:
     """An HTTP client for the source server. `tries_max` limits the attempts per request; 0 means no limit."""
 
     def __init__(
@@ -118,15 +118,15 @@ class Asking:
             except Refused as refusal:
                 if refusal.code not in _PASSING or attempt.number == self._tries_max:
                     raise
-                if isinstance(refusal, Fails) and attempt.number == FAILS_MAX:
+                if isinstance(refusal, InternalServerError) and attempt.number == FAILS_MAX:
                     raise Refused("following.bad_answer", refusal.detail) from None
-                if isinstance(refusal, Busy):
+                if isinstance(refusal, ServerBusy):
                     attempt.delay_s = max(refusal.after_s, attempt.delay_s)
                 self.waits(refusal, attempt.delay_s)
         if attempt.number > 1:
             self.waits(None, 0.0)
         async with answer:
-            with _named():
+            with _mapped_errors():
                 yield answer
 
     async def delete(self, address: str) -> None:
@@ -146,7 +146,7 @@ class Asking:
         for _ in range(REDIRECTS_MAX + 2):
             login = self._login if has_token else None
             token = {} if login is None else await login.headers()
-            with _named():
+            with _mapped_errors():
                 answer = await self._session.get(
                     URL(address, encoded=True),
                     headers={**headers, **token},
@@ -171,11 +171,11 @@ def _refusal(answer: aiohttp.ClientResponse) -> Refused:
     """Convert an HTTP error status to an error. The body is omitted because it may identify a patient."""
     status = f"{answer.url.path}: status {answer.status}"
     if answer.status in _BUSY:
-        return Busy(status, _retry_after_s(answer.headers))
+        return ServerBusy(status, _retry_after_s(answer.headers))
     if answer.status in (401, 403):
         return Refused("following.denied", status)
     if answer.status == 500:
-        return Fails(status)
+        return InternalServerError(status)
     if answer.status == 408 or answer.status > 500:
         return Refused("following.unreachable", status)
     return Refused("following.bad_answer", status)
@@ -195,7 +195,7 @@ def _retry_after_s(headers: Mapping[str, str]) -> float:
 
 
 @contextmanager
-def _named() -> Iterator[None]:
+def _mapped_errors() -> Iterator[None]:
     """Convert aiohttp exceptions to `following.*` errors."""
     try:
         yield

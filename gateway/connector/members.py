@@ -15,7 +15,7 @@ import structlog
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.versions import PATIENT, Version
 from consilium.ingest.readers import reference_names
-from consilium.ingest.validation.patient_identifiers import normalise_number, numbering
+from consilium.ingest.validation.patient_identifiers import normalise_number, normalise_system
 from consilium.ledger.errors import Refused
 
 _REMOVED_FLAGS: Final = ("deleted", "inactive")
@@ -147,7 +147,7 @@ def _identifiers(resource: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     for identifier in _objects(resource.get("identifier")):
         system, value = identifier.get("system", ""), identifier.get("value")
         if isinstance(system, str) and isinstance(value, str) and value.strip():
-            yield numbering(system), normalise_number(value)
+            yield normalise_system(system), normalise_number(value)
 
 
 def _objects(array: object) -> list[dict[str, Any]]:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from consilium.gateway.connector.capabilities import json_of
-from consilium.gateway.connector.http_client import Asking
+from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.members import Members, read_members
 from consilium.gateway.connector.versions import Version
 
@@ -22,7 +22,7 @@ Find = Callable[[str], Awaitable[Version | None]]
 class Patients:
     """The exclusions of one server. The lists are read again at the start of each sync cycle."""
 
-    def __init__(self, asking: Asking, opted_out: OptedOut) -> None:
+    def __init__(self, asking: SourceClient, opted_out: OptedOut) -> None:
         self._asking = asking
         self._opted_out = opted_out
         self._out = Members()

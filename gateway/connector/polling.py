@@ -10,18 +10,18 @@ import asyncio
 from datetime import timedelta
 from typing import Final
 
-from consilium.gateway.connector.http_client import Asking
+from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.search import EVER, Search, moment
-from consilium.gateway.connector.state_store import Known
-from consilium.gateway.connector.submission import Handing
+from consilium.gateway.connector.state_store import SyncStateStore
+from consilium.gateway.connector.submission import ChangeSubmitter
 
 OVERLAP_S: Final = 300
 
 
-class Polling:
+class SearchPoller:
     """Searches for changed resources and submits them."""
 
-    def __init__(self, asking: Asking, known: Known, handing: Handing) -> None:
+    def __init__(self, asking: SourceClient, known: SyncStateStore, handing: ChangeSubmitter) -> None:
         self._asking = asking
         self._known = known
         self._handing = handing

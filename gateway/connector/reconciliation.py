@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from consilium.gateway.connector.http_client import Asking
+from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.pages import Page
-from consilium.gateway.connector.refetch import TOGETHER, Again
+from consilium.gateway.connector.refetch import TOGETHER, ResourceRefetcher
 from consilium.gateway.connector.search import Search
-from consilium.gateway.connector.state_store import Fate, Known
-from consilium.gateway.connector.submission import Handing
+from consilium.gateway.connector.state_store import SyncStateStore, SyncStatus
+from consilium.gateway.connector.submission import ChangeSubmitter
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 
@@ -31,7 +31,13 @@ class Comparing:
     """Reconciles resource ids. `is_confirmed` allows mass deletions."""
 
     def __init__(
-        self, asking: Asking, known: Known, handing: Handing, again: Again, *, is_confirmed: bool = False
+        self,
+        asking: SourceClient,
+        known: SyncStateStore,
+        handing: ChangeSubmitter,
+        again: ResourceRefetcher,
+        *,
+        is_confirmed: bool = False,
     ) -> None:
         self._asking = asking
         self._known = known
@@ -68,7 +74,7 @@ class Comparing:
             thing = known.get(one.name)
             if (
                 thing is None
-                or thing.fate in (Fate.GONE, Fate.LEAVING)
+                or thing.fate in (SyncStatus.GONE, SyncStatus.LEAVING)
                 or (one.mark and self._handing.mark(one) != thing.mark)
             ):
                 missed.append(one.name)

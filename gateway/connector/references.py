@@ -9,7 +9,7 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
 
-from consilium.gateway.connector.http_client import Asking
+from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.versions import Version, is_own, version_of
 from consilium.ledger.errors import Refused
 
@@ -23,10 +23,10 @@ _ABSENT: Final = frozenset({400, 403, 404, 405, 410, 501})
 _NEVER: Final = frozenset({"Bundle", "Group"})
 
 
-class Beside:
+class ReferenceCache:
     """An LRU cache of shared resources, which tracks those already submitted for each patient."""
 
-    def __init__(self, asking: Asking) -> None:
+    def __init__(self, asking: SourceClient) -> None:
         self._asking = asking
         self._kept: OrderedDict[str, Version | None] = OrderedDict()
         self._bytes = 0

@@ -9,9 +9,9 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from consilium.gateway.connector.http_client import GONE, Asking
-from consilium.gateway.connector.state_store import Known, Thing
-from consilium.gateway.connector.submission import Handing
+from consilium.gateway.connector.http_client import GONE, SourceClient
+from consilium.gateway.connector.state_store import ResourceState, SyncStateStore
+from consilium.gateway.connector.submission import ChangeSubmitter
 from consilium.gateway.connector.versions import Version, version_of
 from consilium.ledger.errors import Refused
 
@@ -21,10 +21,10 @@ _HIDDEN: Final = frozenset({400, 403, 405, 501})
 """The statuses returned by servers that support search but not read."""
 
 
-class Again:
+class ResourceRefetcher:
     """Re-reads resources by reference and submits their current state."""
 
-    def __init__(self, asking: Asking, known: Known, handing: Handing) -> None:
+    def __init__(self, asking: SourceClient, known: SyncStateStore, handing: ChangeSubmitter) -> None:
         self._asking = asking
         self._known = known
         self._handing = handing
@@ -57,7 +57,7 @@ class Again:
         """Re-read all resources of a patient who was merged into another."""
         return await self._all(lambda after, most: self._known.of(patient, after, most))
 
-    async def _all(self, listed: Callable[[str, int], list[Thing]]) -> int:
+    async def _all(self, listed: Callable[[str, int], list[ResourceState]]) -> int:
         after, changed = "", 0
         while some := await asyncio.to_thread(listed, after, TOGETHER):
             after = some[-1].name

@@ -15,7 +15,7 @@ from typing import Final
 from urllib.parse import urlencode
 
 from consilium.formats import dates
-from consilium.gateway.connector.http_client import Answer, Asking
+from consilium.gateway.connector.http_client import Answer, SourceClient
 from consilium.gateway.connector.pages import Page, page_of
 from consilium.ledger.errors import Refused
 
@@ -34,7 +34,7 @@ EVER: Final = datetime(1, 1, 2, tzinfo=UTC)
 class Search:
     """A paged search for the resources of one type changed since `since`. `asked` holds extra search parameters."""
 
-    def __init__(self, asking: Asking, kind: str, since: datetime = EVER, **asked: str) -> None:
+    def __init__(self, asking: SourceClient, kind: str, since: datetime = EVER, **asked: str) -> None:
         self.newest = EVER
         self.is_sorted = True
         """Whether the server has honoured the sort order and the time filter so far."""

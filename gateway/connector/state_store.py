@@ -40,7 +40,7 @@ _STANDS: Final = "name > ? AND name < ? AND fate <> 3 AND (times > 0 OR fate = 4
 _UNMET: Final = "name NOT IN (SELECT name FROM met)"
 
 
-class Fate(IntEnum):
+class SyncStatus(IntEnum):
     """The sync status of a resource."""
 
     TAKEN = 0
@@ -52,7 +52,7 @@ class Fate(IntEnum):
     """Submission has started, and the queue may or may not have the resource."""
 
 
-class Thing(NamedTuple):
+class ResourceState(NamedTuple):
     """The state of one source resource.
 
     `mark` is the hash of its latest version, and `times` counts its submissions.
@@ -61,22 +61,22 @@ class Thing(NamedTuple):
     name: str
     patient: str
     mark: bytes
-    fate: Fate
+    fate: SyncStatus
     times: int
 
     @property
     def is_there(self) -> bool:
         """Whether the queue may hold an active version of the resource."""
-        return self.fate is Fate.LEAVING or (self.times > 0 and self.fate is not Fate.GONE)
+        return self.fate is SyncStatus.LEAVING or (self.times > 0 and self.fate is not SyncStatus.GONE)
 
 
-class Known:
+class SyncStateStore:
     """The sync state database. Methods are thread-safe, block, and raise Refused `following.unusable`."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / KNOWN_FILE
         self._lock = threading.Lock()
-        with self._told():
+        with self._mapped_errors():
             self._path.touch(KNOWN_MODE)
             self._table = sqlite3.connect(
                 self._path, timeout=LOCK_TIMEOUT_S, check_same_thread=False, isolation_level=None
@@ -91,7 +91,7 @@ class Known:
         with self._lock:
             self._table.close()
 
-    def find(self, names: Iterable[str]) -> dict[str, Thing]:
+    def find(self, names: Iterable[str]) -> dict[str, ResourceState]:
         """Return the stored state of the given references, omitting unknown ones."""
         asked, found = list(names), {}
         with self._open() as table:
@@ -102,7 +102,7 @@ class Known:
                     found[row[0]] = _thing(row)
         return found
 
-    def note(self, things: Sequence[Thing], delivery: bytes = b"") -> None:
+    def note(self, things: Sequence[ResourceState], delivery: bytes = b"") -> None:
         """Store resource states. If `delivery` is given, also track that batch as pending."""
         with self._open() as table:
             table.execute("BEGIN IMMEDIATE")
@@ -112,7 +112,7 @@ class Known:
                 table.execute("INSERT OR REPLACE INTO handed VALUES (?, ?)", (delivery, names))
             table.execute("COMMIT")
 
-    def note_durably(self, things: Sequence[Thing]) -> None:
+    def note_durably(self, things: Sequence[ResourceState]) -> None:
         """Store resource states with fsync, for data that would not be fetched again after a power failure."""
         with self._open() as table:
             table.execute("PRAGMA synchronous = FULL")
@@ -135,23 +135,23 @@ class Known:
             table.executemany("DELETE FROM handed WHERE delivery = ?", ((one,) for one in deliveries))
             table.execute("COMMIT")
 
-    def unsettled(self, after: str, most: int) -> list[Thing]:
+    def unsettled(self, after: str, most: int) -> list[ResourceState]:
         """Return a page of held, rejected or possibly unsubmitted resources, ordered by reference."""
         asked = "SELECT * FROM thing WHERE fate IN (1, 2, 4) AND name > ? ORDER BY name LIMIT ?"
         with self._open() as table:
             return [_thing(row) for row in table.execute(asked, (after, most))]
 
-    def of(self, patient: str, after: str, most: int) -> list[Thing]:
+    def of(self, patient: str, after: str, most: int) -> list[ResourceState]:
         """Return a page of a patient's resources, ordered by reference."""
         asked = "SELECT * FROM thing WHERE patient = ? AND fate <> 3 AND name > ? ORDER BY name LIMIT ?"
         with self._open() as table:
             return [_thing(row) for row in table.execute(asked, (patient, after, most))]
 
-    def counts(self) -> dict[Fate, int]:
+    def counts(self) -> dict[SyncStatus, int]:
         """Return the number of resources with each status."""
         with self._open() as table:
             rows = table.execute("SELECT fate, count(*) FROM thing GROUP BY fate")
-            return {Fate(fate): count for fate, count in rows}
+            return {SyncStatus(fate): count for fate, count in rows}
 
     # --- reconciliation -----------------------------------------------------------------------------------------------
 
@@ -197,7 +197,7 @@ class Known:
 
     @contextmanager
     def _open(self) -> Iterator[sqlite3.Connection]:
-        with self._lock, self._told():
+        with self._lock, self._mapped_errors():
             try:
                 yield self._table
             finally:
@@ -205,7 +205,7 @@ class Known:
                     self._table.execute("ROLLBACK")
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _mapped_errors(self) -> Iterator[None]:
         try:
             yield
         except (sqlite3.Error, OSError) as error:
@@ -217,6 +217,6 @@ def _within(kind: str) -> tuple[str, str]:
     return f"{kind}/", f"{kind}0"
 
 
-def _thing(row: Sequence[Any]) -> Thing:
+def _thing(row: Sequence[Any]) -> ResourceState:
     name, patient, mark, fate, times = row
-    return Thing(name, patient, mark, Fate(fate), times)
+    return ResourceState(name, patient, mark, SyncStatus(fate), times)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.gateway.connector.state_store import FOLDER, KNOWN_FILE, Known
-from consilium.gateway.connector.submission import Told
+from consilium.gateway.connector.state_store import FOLDER, KNOWN_FILE, SyncStateStore
+from consilium.gateway.connector.submission import SubmissionStats
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.locks import folder_lock
@@ -17,7 +17,7 @@ _KEPT: Final = "status"
 class Status:
     """Writes status updates. They block on disk I/O, but are infrequent."""
 
-    def __init__(self, known: Known, url: str, told: Told) -> None:
+    def __init__(self, known: SyncStateStore, url: str, told: SubmissionStats) -> None:
         self._known = known
         self._told = told
         self._said: dict[str, Any] = {"url": url, "round_ms": None, "trouble": None, "types_left_out": {}}
@@ -65,7 +65,7 @@ def statuses(data: Path) -> list[dict[str, Any]]:
     """
     found = []
     for path in sorted((data / FOLDER).glob(f"*/{KNOWN_FILE}")):
-        known = Known(path.parent)
+        known = SyncStateStore(path.parent)
         try:
             resources = {fate.name.lower(): count for fate, count in known.counts().items()}
             found.append(

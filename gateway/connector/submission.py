@@ -18,15 +18,15 @@ import structlog
 from nacl.utils import random
 
 from consilium.gateway.connector.patients import Patients
-from consilium.gateway.connector.references import Beside
-from consilium.gateway.connector.state_store import Fate, Known, Thing
+from consilium.gateway.connector.references import ReferenceCache
+from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus
 from consilium.gateway.connector.versions import PATIENT, Version, newest
-from consilium.ingest.queue.api import Change, Delivery, Standing, Taken
-from consilium.ingest.readers.shared_resources import is_somebodys
+from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, Standing
+from consilium.ingest.readers.shared_resources import is_patient_specific
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused, refused_by_others
 from consilium.runtime.clock import monotonic_s
-from consilium.runtime.transient_errors import is_away
+from consilium.runtime.transient_errors import is_transient_error
 
 DELIVERY_CHANGES_MAX: Final = 500
 DELIVERY_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -39,7 +39,7 @@ _LATER: Final = ("receiving.full", "receiving.unusable", "records.journal_unusab
 _OF_PERSON: Final = ("bundle.person_", _UNKNOWN_PATIENT, "records.other_custodian", "erasure.erased")
 """Errors that apply to all of a patient's records, so that bisecting would not help."""
 _FORGOTTEN: Final = "receiving.unusable"
-_WENT: Final = (Fate.TAKEN, Fate.GONE)
+_WENT: Final = (SyncStatus.TAKEN, SyncStatus.GONE)
 """The statuses of changes that the queue has stored."""
 LOOKED_AT: Final = 1_000
 UNDECIDED_MAX_S: Final = 300.0
@@ -52,18 +52,18 @@ _KEY: Final = Tag("consilium/following-delivery/1")
 _log: Final = structlog.get_logger("gateway")
 
 
-class Takes(Protocol):
-    """The part of the ingestion pipeline (`ingest.queue.pipeline.Receiving`) that the connector uses."""
+class IngestionPort(Protocol):
+    """The part of the ingestion pipeline (`ingest.queue.pipeline.IngestionPipeline`) that the connector uses."""
 
-    async def take(self, delivery: Delivery) -> object:
+    async def take(self, delivery: IngestionBatch) -> object:
         """Store a batch durably, or raise Refused."""
         ...
 
-    async def standing(self, key: bytes) -> Taken | None:
+    async def standing(self, key: bytes) -> AcceptedBatch | None:
         """Return a batch's status, or None if it is unknown."""
         ...
 
-    async def settled(self, key: bytes) -> Taken | None:
+    async def settled(self, key: bytes) -> AcceptedBatch | None:
         """Wait until the ledger has recorded or rejected a batch, and return its status."""
         ...
 
@@ -73,20 +73,20 @@ class Takes(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class _News:
+class _PendingChange:
     """A change to submit: the new version (None for a deletion) and the resource's previous state."""
 
     name: str
     version: Version | None
     mark: bytes
-    before: Thing | None
+    before: ResourceState | None
     patient: str
     is_error: bool = False
 
     @property
-    def fate(self) -> Fate:
+    def fate(self) -> SyncStatus:
         """The resource's status after a successful submission."""
-        return Fate.GONE if self.version is None else Fate.TAKEN
+        return SyncStatus.GONE if self.version is None else SyncStatus.TAKEN
 
     @property
     def is_there(self) -> bool:
@@ -98,22 +98,22 @@ class _News:
         """The sequence number of this change to the resource."""
         return 1 + (0 if self.before is None else self.before.times)
 
-    def settled(self, fate: Fate) -> Thing:
+    def settled(self, fate: SyncStatus) -> ResourceState:
         """Return the resource's new state. If the change was not submitted, the earlier version's patient is kept."""
         went = fate in _WENT
         patient = (
             self.before.patient if self.before is not None and self.is_there and not went else self.patient
         )
         times = self.times if went else max(self.times - 1, int(self.is_there))
-        return Thing(self.name, patient, self.mark, fate, times)
+        return ResourceState(self.name, patient, self.mark, fate, times)
 
-    def leaving(self) -> Thing:
+    def leaving(self) -> ResourceState:
         """Return the state to store before a first submission. It has no version hash, so a crash causes a retry."""
-        return Thing(self.name, self.patient, b"", Fate.LEAVING, self.times - 1)
+        return ResourceState(self.name, self.patient, b"", SyncStatus.LEAVING, self.times - 1)
 
 
 @dataclass(slots=True)
-class Undecided:
+class PendingBatches:
     """A summary of the pending batches: their number, one of their keys, and resource counts by type."""
 
     count: int = 0
@@ -128,7 +128,7 @@ class Undecided:
 
 
 @dataclass(slots=True)
-class Told:
+class SubmissionStats:
     """Statistics since the process started.
 
     `left_out` has recent errors by resource, and `merged` recent patient merges.
@@ -166,13 +166,19 @@ def _put(told: dict[str, str], name: str, what: str) -> None:
         del told[next(iter(told))]
 
 
-class Handing:
+class ChangeSubmitter:
     """Submits changes to the queue. `secret` (32 bytes) keys the stored version hashes, so they cannot be guessed."""
 
     def __init__(
-        self, road: Takes, known: Known, beside: Beside, patients: Patients, base: str, secret: bytes
+        self,
+        road: IngestionPort,
+        known: SyncStateStore,
+        beside: ReferenceCache,
+        patients: Patients,
+        base: str,
+        secret: bytes,
     ) -> None:
-        self.told: Final = Told()
+        self.told: Final = SubmissionStats()
         self._road = road
         self._known = known
         self._beside = beside
@@ -191,28 +197,30 @@ class Handing:
         for one in came.values():
             if one.is_nobodys or one.kind == PATIENT:
                 self._beside.keep(one)
-        settled = (Fate.TAKEN,) if again else (Fate.TAKEN, Fate.HELD, Fate.REFUSED)
+        settled = (SyncStatus.TAKEN,) if again else (SyncStatus.TAKEN, SyncStatus.HELD, SyncStatus.REFUSED)
         fresh = []
         for one in came.values():
             before, mark = known.get(one.name), self.mark(one)
             if one.is_nobodys or (before is not None and before.mark == mark and before.fate in settled):
                 continue
             patient = one.patient or await self._of_records(one)
-            fresh.append(_News(one.name, one, mark, before, patient, is_error=one.is_error))
+            fresh.append(_PendingChange(one.name, one, mark, before, patient, is_error=one.is_error))
         moved = [one for one in fresh if _is_moved(one)]
         if moved:
             await self.gone([one.name for one in moved], is_error=True)
             known |= await asyncio.to_thread(self._known.find, [one.name for one in moved])
             fresh = [replace(one, before=known.get(one.name)) for one in fresh]
-        return await self._apart([one for one in fresh if not await self._is_held(one)])
+        return await self._submit_by_patient([one for one in fresh if not await self._is_held(one)])
 
     async def gone(self, names: Iterable[str], *, is_error: bool = False) -> int:
         """Submit the deletion of these resources. `is_error` means that they were filed under the wrong patient."""
         known = await asyncio.to_thread(self._known.find, names)
-        news = [_News(one.name, None, b"", one, one.patient, is_error=is_error) for one in known.values()]
-        never = [one.settled(Fate.GONE) for one in news if not one.is_there]
+        news = [
+            _PendingChange(one.name, None, b"", one, one.patient, is_error=is_error) for one in known.values()
+        ]
+        never = [one.settled(SyncStatus.GONE) for one in news if not one.is_there]
         await asyncio.to_thread(self._known.note, never)
-        return await self._apart([one for one in news if one.is_there])
+        return await self._submit_by_patient([one for one in news if one.is_there])
 
     async def settle(self) -> None:
         """Wait until no batch is pending, including those from earlier processes.
@@ -237,9 +245,9 @@ class Handing:
                     f"{self._road.hindrance(UNDECIDED_MAX_S)}",
                 )
 
-    async def look_back(self) -> Undecided:
+    async def look_back(self) -> PendingBatches:
         """Check the pending batches, mark rejected ones for a later retry, and return those still pending."""
-        after, waiting = b"", Undecided()
+        after, waiting = b"", PendingBatches()
         while some := await asyncio.to_thread(self._known.handed, after, LOOKED_AT):
             after, decided = some[-1][0], []
             for key, names in some:
@@ -251,7 +259,9 @@ class Handing:
                 if taken is None or taken.standing is Standing.REFUSED:
                     code = _FORGOTTEN if taken is None else taken.code
                     known = await asyncio.to_thread(self._known.find, names)
-                    lost = [one._replace(fate=Fate.REFUSED) for one in known.values() if one.fate in _WENT]
+                    lost = [
+                        one._replace(fate=SyncStatus.REFUSED) for one in known.values() if one.fate in _WENT
+                    ]
                     await asyncio.to_thread(self._known.note, lost)
                     for one in lost:
                         self.told.leave_out(one.name, refused_by_others(code, ""))
@@ -270,13 +280,13 @@ class Handing:
         whose = {thing.patient for thing in known.values()} - {""}
         return whose.pop() if len(whose) == 1 else ""
 
-    async def _is_held(self, one: _News) -> bool:
+    async def _is_held(self, one: _PendingChange) -> bool:
         """Return whether a resource must not be imported, and record why. A retraction is never held."""
         if one.version is None or (one.is_error and one.is_there):
             return False
         if not one.patient:
             if self._patients.is_restricted:
-                await asyncio.to_thread(self._known.note, [one.settled(Fate.REFUSED)])
+                await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.REFUSED)])
                 reason = (
                     "it does not refer to exactly one Patient by id, so the patient lists cannot be applied"
                 )
@@ -285,15 +295,15 @@ class Handing:
         who = one.version if one.name == one.patient else None
         if not await self._patients.is_out(one.patient, who, self._beside.find):
             return False
-        if one.before is None or one.before.fate is not Fate.HELD or one.before.mark != one.mark:
-            await asyncio.to_thread(self._known.note, [one.settled(Fate.HELD)])
+        if one.before is None or one.before.fate is not SyncStatus.HELD or one.before.mark != one.mark:
+            await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.HELD)])
         return True
 
     # --- submission ---------------------------------------------------------------------------------------------------
 
-    async def _apart(self, news: Sequence[_News]) -> int:
+    async def _submit_by_patient(self, news: Sequence[_PendingChange]) -> int:
         """Submit changes grouped by patient, with different patients in parallel."""
-        theirs: dict[str, list[_News]] = {}
+        theirs: dict[str, list[_PendingChange]] = {}
         for one in news:
             theirs.setdefault(one.patient, []).append(one)
         if leaving := [one.leaving() for one in news if not one.is_there]:
@@ -302,26 +312,26 @@ class Handing:
         async def of(patient: str) -> None:
             async with self._turns:
                 for some in _portions(sorted(theirs[patient], key=lambda one: one.name != patient)):
-                    await self._hand(patient, some)
+                    await self._submit_batch(patient, some)
 
         for ended in await asyncio.gather(*map(of, theirs), return_exceptions=True):
             if ended is not None:
                 raise ended
         return len(news)
 
-    async def _hand(self, patient: str, news: Sequence[_News]) -> None:
+    async def _submit_batch(self, patient: str, news: Sequence[_PendingChange]) -> None:
         """Submit one batch, bisecting it if it is rejected."""
         try:
             key = await self._deliver(patient, news)
         except Refused as refusal:
-            if is_away(refusal) or refusal.code in _LATER or refusal.code.startswith("following."):
+            if is_transient_error(refusal) or refusal.code in _LATER or refusal.code.startswith("following."):
                 raise
             if len(news) > 1 and not refusal.code.startswith(_OF_PERSON):
                 half = len(news) // 2
-                await self._hand(patient, news[:half])
-                await self._hand(patient, news[half:])
+                await self._submit_batch(patient, news[:half])
+                await self._submit_batch(patient, news[half:])
                 return
-            await asyncio.to_thread(self._known.note, [one.settled(Fate.REFUSED) for one in news])
+            await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.REFUSED) for one in news])
             for one in news:
                 self.told.leave_out(one.name, refusal)
             # A resource id may be a patient identifier, so it appears in `--status` but not in the log.
@@ -331,10 +341,10 @@ class Handing:
             for one in news:
                 self.told.note(one.name, one.version)
 
-    async def _deliver(self, patient: str, news: Sequence[_News]) -> bytes:
+    async def _deliver(self, patient: str, news: Sequence[_PendingChange]) -> bytes:
         versions = [one.version for one in news if one.version is not None]
         beside = await self._beside.of(patient, versions) if versions else []
-        says_whose = all(one.kind == PATIENT or is_somebodys(one.kind) for one in versions)
+        says_whose = all(one.kind == PATIENT or is_patient_specific(one.kind) for one in versions)
         delivery = self._delivery(news, beside if says_whose else await self._with(patient, beside))
         try:
             await self._road.take(delivery)
@@ -351,7 +361,7 @@ class Handing:
         who = await self._beside.find(patient) if patient else None
         return beside if who is None else [who, *beside]
 
-    def _delivery(self, news: Sequence[_News], beside: Sequence[Version]) -> Delivery:
+    def _delivery(self, news: Sequence[_PendingChange], beside: Sequence[Version]) -> IngestionBatch:
         """Build a batch and its idempotency key.
 
         The key excludes shared resources, whose versions may differ after a crash. A deletion gets a random key,
@@ -364,17 +374,19 @@ class Handing:
             raw = None if one.version is None else one.version.raw
             changes.append(Change(one.name, raw, is_error=one.is_error))
             said += [one.name.encode(), one.times.to_bytes(8, "big"), one.mark or random(MARK_BYTES)]
-        return Delivery(_KEY.digest(self._secret, self._base.encode(), *said), self._base, tuple(changes))
+        return IngestionBatch(
+            _KEY.digest(self._secret, self._base.encode(), *said), self._base, tuple(changes)
+        )
 
 
-def _is_moved(one: _News) -> bool:
+def _is_moved(one: _PendingChange) -> bool:
     """Return whether the resource previously belonged to another patient."""
     return one.before is not None and one.is_there and bool(one.patient) and one.before.patient != one.patient
 
 
-def _portions(news: Sequence[_News]) -> Iterator[list[_News]]:
+def _portions(news: Sequence[_PendingChange]) -> Iterator[list[_PendingChange]]:
     """Split changes into batches within the count and size limits."""
-    some: list[_News] = []
+    some: list[_PendingChange] = []
     size = 0
     for one in news:
         length = 0 if one.version is None else len(one.version.raw)

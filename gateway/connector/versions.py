@@ -14,7 +14,7 @@ import msgspec
 
 from consilium.formats.fhir import values
 from consilium.ingest.readers import reference_names
-from consilium.ingest.readers.shared_resources import is_somebodys
+from consilium.ingest.readers.shared_resources import is_patient_specific
 from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
 from consilium.ingest.validation.references import ABOUT
 from consilium.ledger.errors import Refused
@@ -136,7 +136,7 @@ def _meta(value: Mapping[str, Any], name: str) -> str:
 
 def is_own(kind: str) -> bool:
     """Return whether resources of this type belong to a patient."""
-    return kind in OWN or is_somebodys(kind)
+    return kind in OWN or is_patient_specific(kind)
 
 
 def _is_patient(name: str) -> bool:

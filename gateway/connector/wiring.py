@@ -12,20 +12,20 @@ from typing import Final
 
 import aiohttp
 
-from consilium.gateway.connector.bulk_export import Exporting
+from consilium.gateway.connector.bulk_export import BulkExportClient
 from consilium.gateway.connector.deletions import Deletions
-from consilium.gateway.connector.http_client import Asking
+from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.login import Login
 from consilium.gateway.connector.patients import OptedOut, Patients
-from consilium.gateway.connector.polling import Polling
+from consilium.gateway.connector.polling import SearchPoller
 from consilium.gateway.connector.reconciliation import Comparing
-from consilium.gateway.connector.references import Beside
-from consilium.gateway.connector.refetch import Again
-from consilium.gateway.connector.rounds import Parts, Rounds
+from consilium.gateway.connector.references import ReferenceCache
+from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.source import Source
-from consilium.gateway.connector.state_store import FOLDER, Known
+from consilium.gateway.connector.state_store import FOLDER, SyncStateStore
 from consilium.gateway.connector.status import Status
-from consilium.gateway.connector.submission import Handing, Takes
+from consilium.gateway.connector.submission import ChangeSubmitter, IngestionPort
+from consilium.gateway.connector.sync_loop import SyncComponents, SyncLoop
 from consilium.runtime.locks import folder_lock
 
 NAME_DIGITS: Final = 16
@@ -40,7 +40,7 @@ def folder_of(data: Path, source: Source) -> Path:
 @asynccontextmanager
 async def opened(
     source: Source,
-    road: Takes,
+    road: IngestionPort,
     data: Path,
     secret: bytes,
     opted_out: OptedOut,
@@ -48,7 +48,7 @@ async def opened(
     tls: ssl.SSLContext | None = None,
     is_once: bool = False,
     is_confirmed: bool = False,
-) -> AsyncIterator[Rounds]:
+) -> AsyncIterator[SyncLoop]:
     """Open a connector for a source server, and yield its sync loop.
 
     `data` is the node's data folder, and `secret` (32 bytes) is the institution's. `is_once` limits retries, and
@@ -60,7 +60,7 @@ async def opened(
     folder = folder_of(data, source)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with folder_lock(folder):
-        known = await asyncio.to_thread(Known, folder)
+        known = await asyncio.to_thread(SyncStateStore, folder)
         try:
             connector = aiohttp.TCPConnector(ssl=tls or True)
             async with aiohttp.ClientSession(
@@ -74,29 +74,29 @@ async def opened(
 def _rounds(
     session: aiohttp.ClientSession,
     source: Source,
-    road: Takes,
-    known: Known,
+    road: IngestionPort,
+    known: SyncStateStore,
     secret: bytes,
     opted_out: OptedOut,
     is_once: bool,
     is_confirmed: bool,
-) -> Rounds:
+) -> SyncLoop:
     login = None if source.key is None else Login(session, source, source.key)
-    asking = Asking(session, source, login, tries_max=ONCE_TRIES_MAX if is_once else 0)
-    beside, patients = Beside(asking), Patients(asking, opted_out)
-    handing = Handing(road, known, beside, patients, source.base, secret)
-    again = Again(asking, known, handing)
+    asking = SourceClient(session, source, login, tries_max=ONCE_TRIES_MAX if is_once else 0)
+    beside, patients = ReferenceCache(asking), Patients(asking, opted_out)
+    handing = ChangeSubmitter(road, known, beside, patients, source.base, secret)
+    again = ResourceRefetcher(asking, known, handing)
     status = Status(known, source.base, handing.told)
     asking.waits = status.waits
-    return Rounds(
-        Parts(
+    return SyncLoop(
+        SyncComponents(
             asking,
             known,
             handing,
             patients,
             again,
-            Polling(asking, known, handing),
-            Exporting(asking, known, handing, again),
+            SearchPoller(asking, known, handing),
+            BulkExportClient(asking, known, handing, again),
             Deletions(asking, known, again),
             Comparing(asking, known, handing, again, is_confirmed=is_confirmed),
             status,

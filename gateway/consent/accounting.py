@@ -20,7 +20,7 @@ from consilium.contracts.access.disclosures import CONSULTATION_WINDOW_MS
 from consilium.contracts.people import identity
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.consent.audit_events import audit_event
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 
@@ -38,7 +38,7 @@ _Place = tuple[tuple[bytes, str, bytes | None], bytes]
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class CachedAccounting:
     """An accounting, with its entries as a searchable chart of AuditEvents. `lines` are the log entries by id."""
 
     accounting: Accounting
@@ -46,7 +46,7 @@ class Found:
     lines: dict[str, Line]
 
 
-class Accountings:
+class AccountingCache:
     """A per-requester cache of accountings.
 
     It implements `chart.Charts` for AuditEvents, and `Follower` for eviction.
@@ -54,21 +54,21 @@ class Accountings:
 
     def __init__(self, clock_s: Callable[[], float] = monotonic_s) -> None:
         self._clock_s = clock_s
-        self._kept: OrderedDict[_Place, tuple[float, asyncio.Task[Found]]] = OrderedDict()
+        self._kept: OrderedDict[_Place, tuple[float, asyncio.Task[CachedAccounting]]] = OrderedDict()
 
-    async def open(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Return a patient's AuditEvents as a chart. Raises as `ask`."""
         return (await self.ask(asker, patient)).chart
 
-    async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Raise Refused `gateway.bad_request`, because an accounting covers only one patient."""
         raise Refused("gateway.bad_request", "search AuditEvents for one patient at a time: patient=ID")
 
-    def opened(self, asker: Asker) -> list[OpenChart]:
+    def opened(self, asker: FhirRequester) -> list[OpenChart]:
         """Return no charts, because AuditEvent searches must specify a patient."""
         return []
 
-    async def ask(self, asker: Asker, patient: bytes, within_s: float = FRESH_S) -> Found:
+    async def ask(self, asker: FhirRequester, patient: bytes, within_s: float = FRESH_S) -> CachedAccounting:
         """Return an accounting that is at most `within_s` old. Concurrent requests share one lookup.
 
         Raises:
@@ -93,7 +93,7 @@ class Accountings:
                 raise Refused("accounting.denied") from None
             raise
 
-    def find(self, asker: Asker, identifier: str) -> tuple[Entry, Line] | None:
+    def find(self, asker: FhirRequester, identifier: str) -> tuple[Entry, Line] | None:
         """Return an AuditEvent by id from the requester's cached accountings, or None."""
         self.close_ended()
         for (whose, _), (_, asked) in self._kept.items():
@@ -129,7 +129,7 @@ class Accountings:
             del self._kept[place]
 
 
-async def _consulted(asker: Asker, patient: bytes) -> Found:
+async def _consulted(asker: FhirRequester, patient: bytes) -> CachedAccounting:
     session = asker.session
     credential = None
     if (await session.identity_of(session.identity)).kind != identity.PATIENT:
@@ -138,7 +138,7 @@ async def _consulted(asker: Asker, patient: bytes) -> Found:
     return await asyncio.to_thread(_arranged, found)
 
 
-def _arranged(found: Accounting) -> Found:
+def _arranged(found: Accounting) -> CachedAccounting:
     """Convert the visible log entries to resources. This is CPU-heavy for a long accounting."""
     entries, lines = [], {}
     for one in found.entries:
@@ -146,7 +146,7 @@ def _arranged(found: Accounting) -> Found:
             entries.append(_entry(found, one, one.line))
             lines[one.digest.hex()] = one.line
     until_ms = found.time_ms + CONSULTATION_WINDOW_MS
-    return Found(found, OpenChart(found.patient, entries, until_ms), lines)
+    return CachedAccounting(found, OpenChart(found.patient, entries, until_ms), lines)
 
 
 def _entry(found: Accounting, numbered: Numbered, line: Line) -> Entry:

@@ -47,7 +47,7 @@ def identities_in(resource: Mapping[str, Any]) -> dict[str, bytes]:
     return {reference: one for reference, one in found.items() if one is not None}
 
 
-async def called(session: Session, one: bytes) -> str:
+async def reference_of_identity(session: Session, one: bytes) -> str:
     """Return the FHIR reference of an identity or team. Raises Refused `identity.unknown`."""
     if await session.state(TEAMS, one) is not None:
         return f"{TEAM}/{one.hex()}"

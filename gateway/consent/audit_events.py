@@ -33,7 +33,7 @@ from consilium.contracts.access.accounting import (
     Released,
 )
 from consilium.contracts.access.emergency import EMERGENCY_PURPOSE
-from consilium.contracts.words import BASES
+from consilium.contracts.descriptions import BASES
 from consilium.formats.fhir.builders import coded, coding
 
 PROFILES: Final = "https://profiles.ihe.net/ITI/BALP/StructureDefinition/"

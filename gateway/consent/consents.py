@@ -20,12 +20,12 @@ from consilium.client.wallet.classes import CLASS_MAP_VERSION, ClassEntry, Class
 from consilium.contracts.access.consent import CONSENTS, PERMIT, Consent, Provision
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.consent.actors import called
+from consilium.gateway.consent.actors import reference_of_identity
 from consilium.gateway.consent.drafts import Drafts, as_resource
 from consilium.gateway.consent.fhir_export import write_consent
 from consilium.gateway.consent.fhir_import import Draft, Known
 from consilium.gateway.consent.terminology import ConsentRefused
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 
 PREFIX: Final = "granted-"
@@ -40,7 +40,7 @@ class Consents:
     def __init__(self, proposals: Drafts) -> None:
         self._proposals = proposals
 
-    async def open(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Return a patient's Consents as a chart. It is empty for an unknown patient."""
         if asker.patient not in (None, patient):
             raise Refused("gateway.denied")
@@ -49,11 +49,11 @@ class Consents:
         entries = [Entry("Consent", one["id"], "1", one, b"", b"", b"", 0) for one in found]
         return OpenChart(patient, entries, 0)
 
-    async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Return the Consents of several patients."""
         return [await self.open(asker, one) for one in patients]
 
-    def opened(self, asker: Asker) -> list[OpenChart]:
+    def opened(self, asker: FhirRequester) -> list[OpenChart]:
         """Return no charts, because Consent searches must specify a patient."""
         return []
 
@@ -103,8 +103,8 @@ async def _written(session: Session, held: Consent, provisions: Sequence[Provisi
     """Convert provisions to a FHIR Consent. Raises ConsentRefused if they would not round-trip."""
     general, _, _ = await general_compartment(session, held.patient)
     entries = (ClassEntry(general, GENERAL, bytes(32)),)
-    people = {await called(session, one): one for one in {held.patient, held.granted_by}}
-    parties = {await called(session, one): one for one in _actors(provisions)}
+    people = {await reference_of_identity(session, one): one for one in {held.patient, held.granted_by}}
+    parties = {await reference_of_identity(session, one): one for one in _actors(provisions)}
     known = Known(
         held.patient,
         ClassMap(CLASS_MAP_VERSION, session.chain_id, held.patient, entries),

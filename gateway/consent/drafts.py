@@ -29,8 +29,8 @@ from consilium.gateway.consent.actors import identities_in, references_in
 from consilium.gateway.consent.description import sentences
 from consilium.gateway.consent.fhir_import import DEFAULT_PURPOSES, Known, read_consent
 from consilium.gateway.consent.intake import CONSENT_BYTES_MAX
+from consilium.gateway.consent.normalisation import consent_from_json
 from consilium.gateway.consent.terminology import ConsentRefused
-from consilium.gateway.consent.variants import consent_from_json
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 from consilium.runtime.files import SECRET_MODE, names_in, read_bounded, write_atomically
@@ -47,7 +47,7 @@ WAITING: Final = ("active", "draft", "proposed")
 _NAME: Final = re.compile(r"([0-9a-f]{32})\.([0-9a-f]{32})\.json")
 
 
-class Proposed(NamedTuple):
+class ProposedConsent(NamedTuple):
     """An unsigned Consent. `file` is the document to sign, and `says` describes it in sentences."""
 
     id: str
@@ -64,7 +64,7 @@ class Drafts:
         self._folder = folder
         self._clock_s = clock_s
 
-    async def propose(self, session: Session, raw: bytes, base: str = "") -> Proposed:
+    async def propose(self, session: Session, raw: bytes, base: str = "") -> ProposedConsent:
         """Validate and store a proposed Consent. `base` is the endpoint's URL, which references may start with.
 
         Raises:
@@ -79,15 +79,15 @@ class Drafts:
         file = msgspec.json.format(msgspec.json.encode(resource), indent=1) + b"\n"
         identifier = new_id()
         await asyncio.to_thread(self._keep, patient, identifier, file)
-        return Proposed(PREFIX + identifier.hex(), patient, file, says, self._clock_s())
+        return ProposedConsent(PREFIX + identifier.hex(), patient, file, says, self._clock_s())
 
-    async def find(self, session: Session, identifier: str) -> Proposed | None:
+    async def find(self, session: Session, identifier: str) -> ProposedConsent | None:
         """Return a proposal by its Consent id, or None if it is unknown or has expired."""
         found = await asyncio.to_thread(self._places)
         place = found.get(identifier.removeprefix(PREFIX))
         return None if place is None else await self._load(session, place)
 
-    async def of(self, session: Session, patient: bytes) -> list[Proposed]:
+    async def of(self, session: Session, patient: bytes) -> list[ProposedConsent]:
         """Return a patient's proposals, oldest first."""
         places = (await asyncio.to_thread(self._places)).values()
         own = [place for place in places if place.name.startswith(patient.hex())]
@@ -104,7 +104,7 @@ class Drafts:
         if place is not None:
             await asyncio.to_thread(place.unlink, missing_ok=True)
 
-    async def _load(self, session: Session, place: Path) -> Proposed | None:
+    async def _load(self, session: Session, place: Path) -> ProposedConsent | None:
         matched = _NAME.fullmatch(place.name)
         if matched is None:
             return None
@@ -117,7 +117,7 @@ class Drafts:
             FileNotFoundError,
         ):  # The consent period has ended, or the proposal was withdrawn concurrently.
             return None
-        return Proposed(PREFIX + matched[2], patient, raw, says, made_s)
+        return ProposedConsent(PREFIX + matched[2], patient, raw, says, made_s)
 
     def _keep(self, patient: bytes, identifier: bytes, file: bytes) -> None:
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -150,7 +150,7 @@ class Drafts:
         return found
 
 
-def as_resource(one: Proposed) -> dict[str, Any]:
+def as_resource(one: ProposedConsent) -> dict[str, Any]:
     """Return a proposal as a Consent with the status `proposed` and a plain-language narrative."""
     told = "".join(f"<p>{escape(sentence)}</p>" for sentence in one.says)
     return {
@@ -196,7 +196,7 @@ async def _read(session: Session, resource: dict[str, Any]) -> tuple[bytes, tupl
     if patient is None:
         raise ConsentRefused("Consent.patient", f"{str(reference)[:100]} is not a patient on the ledger")
     settled = await session.state(SETTINGS) or DEFAULTS
-    class_map = _stand_in(session.chain_id, patient)
+    class_map = _placeholder_class_map(session.chain_id, patient)
     known = Known(
         patient=patient,
         class_map=class_map,
@@ -213,6 +213,6 @@ async def _read(session: Session, resource: dict[str, Any]) -> tuple[bytes, tupl
     return patient, (*sentences(draft, class_map, references), *draft.notes)
 
 
-def _stand_in(chain_id: bytes, patient: bytes) -> ClassMap:
+def _placeholder_class_map(chain_id: bytes, patient: bytes) -> ClassMap:
     entries = tuple(ClassEntry(code.to_bytes(ID_BYTES, "big"), code, bytes(32)) for code in CLASSES)
     return ClassMap(CLASS_MAP_VERSION, chain_id, patient, entries)

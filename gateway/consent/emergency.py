@@ -19,7 +19,7 @@ from consilium.contracts.access.emergency import Reason
 from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
 from consilium.gateway.consent.actors import identity_in
 from consilium.gateway.core.purpose import PURPOSE_HEADER
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ingest.validation.periods import moment
 from consilium.ledger.errors import Refused
 
@@ -34,7 +34,7 @@ NEXT: Final = (
 )
 
 
-async def declaration(asker: Asker, patient: bytes, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def declaration(asker: FhirRequester, patient: bytes, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """Return FHIR Parameters with a draft emergency declaration, its description and the next steps.
 
     `parameters` has the `reason`, the `second` person (`Practitioner/…`) and an optional `until`.

@@ -40,6 +40,7 @@ from consilium.contracts.kernel.conditions import (
 )
 from consilium.contracts.kernel.purposes import PURPOSES, covers
 from consilium.formats.fhir.definitions import resource_types
+from consilium.gateway.consent.normalisation import normalise_consent
 from consilium.gateway.consent.terminology import (
     ACT_REASON,
     BASE_RULES,
@@ -57,7 +58,6 @@ from consilium.gateway.consent.terminology import (
     TRANSFERABLE,
     ConsentRefused as ConsentRefused,
 )
-from consilium.gateway.consent.variants import tidied
 from consilium.ingest.classification.links import plain_reference
 from consilium.ingest.classification.table import CODE_OF, Table, network_table
 from consilium.ingest.validation.periods import Interval, interval
@@ -148,7 +148,7 @@ class _Rule:
 def read_consent(resource: Mapping[str, Any], known: Known, now_ms: int, table: Table | None = None) -> Draft:
     """Convert a FHIR R4 Consent as of block time `now_ms`. Raises ConsentRefused with the element and the reason."""
     table = table or network_table()
-    resource, tidying = tidied(resource, table)
+    resource, tidying = normalise_consent(resource, table)
     findings = check_resource(resource)
     faults = findings.faults
     if faults or resource.get("resourceType") != "Consent":

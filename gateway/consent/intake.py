@@ -18,14 +18,14 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.classes import RESTRICTED
 from consilium.contracts.people.attestation import Attestation
 from consilium.gateway.consent.fhir_import import Draft, Known, read_consent
-from consilium.gateway.consent.variants import consent_from_json
+from consilium.gateway.consent.normalisation import consent_from_json
 from consilium.ingest.payloads import FHIR_JSON
 from consilium.ledger.errors import Refused
 
 CONSENT_BYTES_MAX: Final = 1024 * 1024
 
 
-class TakenIn(NamedTuple):
+class ImportedConsent(NamedTuple):
     """The ids of the granted consent and of its stored original, and the parsed draft."""
 
     consent: bytes
@@ -55,7 +55,7 @@ async def take_consent(
     *,
     vaults: Sequence[RpcClient] = (),
     countersignature: Attestation | None = None,
-) -> TakenIn:
+) -> ImportedConsent:
     """Record the original as `institution`, then grant the consent as `performer` (the patient or a representative).
 
     Raises:
@@ -80,4 +80,4 @@ async def take_consent(
         transferable=draft.transferable,
         countersignature=countersignature,
     )
-    return TakenIn(consent, source, draft)
+    return ImportedConsent(consent, source, draft)

@@ -18,20 +18,20 @@ from typing import Final
 from aiohttp import hdrs, web
 
 from consilium.gateway.consent import accounting, consents, drafts, emergency
-from consilium.gateway.consent.accounting import KEPT_S, Accountings
+from consilium.gateway.consent.accounting import KEPT_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import Drafts
-from consilium.gateway.core.capability import Served
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ROOT, base_of, patient_of
-from consilium.gateway.rest.authentication import Askers, require_scope, who_asks
-from consilium.gateway.rest.responses import JSON, answer, attachment, body_of, read_resource
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
+from consilium.gateway.rest.responses import JSON, attachment, body_of, fhir_response, read_resource
 from consilium.gateway.search import routes as searching
 from consilium.ledger.errors import Refused
 
 _OPERATION: Final = "urn:consilium:operation:"
 
-SERVED: Final = Served(
+SERVED: Final = DeclaredCapabilities(
     interactions={"Consent": ("create", "delete")},
     operations={
         "Consent": {"to-sign": f"{_OPERATION}to-sign"},
@@ -41,7 +41,7 @@ SERVED: Final = Served(
 )
 
 
-def routes(askers: Askers, proposals: Drafts, accountings: Accountings) -> list[web.RouteDef]:
+def routes(askers: TokenResolver, proposals: Drafts, accountings: AccountingCache) -> list[web.RouteDef]:
     """Return these routes. Register them before the generic read and search routes."""
     served = _Decisions(askers, proposals, accountings)
     proposed, granted = f"{drafts.PREFIX}[0-9a-f]{{32}}", f"{consents.PREFIX}[0-9a-f]{{32}}"
@@ -62,7 +62,7 @@ def routes(askers: Askers, proposals: Drafts, accountings: Accountings) -> list[
 
 
 class _Decisions:
-    def __init__(self, askers: Askers, proposals: Drafts, accountings: Accountings) -> None:
+    def __init__(self, askers: TokenResolver, proposals: Drafts, accountings: AccountingCache) -> None:
         self._askers = askers
         self._drafts = proposals
         self._accountings = accountings
@@ -77,10 +77,12 @@ class _Decisions:
             await self._drafts.withdraw(found.id)
             raise Refused("gateway.denied")
         place = f"{base_of(request)}/Consent/{found.id}"
-        return await answer(request, drafts.as_resource(found), status=201, headers={hdrs.LOCATION: place})
+        return await fhir_response(
+            request, drafts.as_resource(found), status=201, headers={hdrs.LOCATION: place}
+        )
 
     async def read_proposal(self, request: web.Request) -> web.StreamResponse:
-        return await answer(request, drafts.as_resource(await self._proposal(request, "r")))
+        return await fhir_response(request, drafts.as_resource(await self._proposal(request, "r")))
 
     async def to_sign(self, request: web.Request) -> web.StreamResponse:
         found = await self._proposal(request, "r")
@@ -90,7 +92,7 @@ class _Decisions:
         await self._drafts.withdraw((await self._proposal(request, "d")).id)
         return web.Response(status=204)
 
-    async def _proposal(self, request: web.Request, interaction: str) -> drafts.Proposed:
+    async def _proposal(self, request: web.Request, interaction: str) -> drafts.ProposedConsent:
         asker = await self._who(request, interaction, "Consent")
         found = await self._drafts.find(asker.session, request.match_info["id"])
         if found is None or asker.patient not in (None, found.patient):
@@ -102,7 +104,7 @@ class _Decisions:
         found = await consents.find(asker.session, request.match_info["id"], asker.patient)
         if found is None:
             raise Refused("gateway.not_found", "no active consent with this id applies to you")
-        return await answer(request, found)
+        return await fhir_response(request, found)
 
     # --- access log ---------------------------------------------------------------------------------------------------
 
@@ -110,7 +112,7 @@ class _Decisions:
         asker = await self._who(request, "r", accounting.TYPE)
         if (found := self._accountings.find(asker, request.match_info["id"])) is None:
             raise _forgotten()
-        return await answer(request, found[0].resource)
+        return await fhir_response(request, found[0].resource)
 
     async def receipt(self, request: web.Request) -> web.StreamResponse:
         asker = await self._who(request, "r", accounting.TYPE)
@@ -134,10 +136,10 @@ class _Decisions:
         if asker.patient not in (None, patient):
             raise Refused("gateway.denied")
         parameters = await read_resource(request)
-        return await answer(request, await emergency.declaration(asker, patient, parameters))
+        return await fhir_response(request, await emergency.declaration(asker, patient, parameters))
 
-    async def _who(self, request: web.Request, interaction: str, resource_type: str) -> Asker:
-        asker = await who_asks(request, self._askers)
+    async def _who(self, request: web.Request, interaction: str, resource_type: str) -> FhirRequester:
+        asker = await authenticate_request(request, self._askers)
         require_scope(asker, interaction, resource_type)
         return asker
 

@@ -15,7 +15,7 @@ FHIR_VERSION: Final = "4.0.1"
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class DeclaredCapabilities:
     """The FHIR capabilities of one endpoint component.
 
     All mappings are keyed by resource type, and `""` means system level. `operations` maps names to canonical URLs,
@@ -29,7 +29,7 @@ class Served:
     security: Mapping[str, Any] = field(default_factory=dict)
 
 
-def statement(parts: Iterable[Served], base: str, date: str) -> dict[str, Any]:
+def statement(parts: Iterable[DeclaredCapabilities], base: str, date: str) -> dict[str, Any]:
     """Merge the components' capabilities into a CapabilityStatement. `date` is the process's start time."""
     served = list(parts)
     names = sorted(
@@ -63,7 +63,7 @@ def statement(parts: Iterable[Served], base: str, date: str) -> dict[str, Any]:
     }
 
 
-def _of_type(name: str, served: Sequence[Served]) -> dict[str, Any]:
+def _of_type(name: str, served: Sequence[DeclaredCapabilities]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     codes = dict.fromkeys(code for part in served for code in part.interactions.get(name, ()))
     if codes:

@@ -11,13 +11,13 @@ from typing import Final
 
 from consilium.contracts.access.emergency import EMERGENCY_PURPOSE
 from consilium.contracts.kernel.purposes import covers
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 
 PURPOSE_HEADER: Final = "Purpose-Of-Use"
 
 
-def for_purpose(asker: Asker, stated: str | None) -> Asker:
+def for_purpose(asker: FhirRequester, stated: str | None) -> FhirRequester:
     """Return the requester with the purpose that the request states, if any.
 
     Raises:

@@ -18,7 +18,7 @@ class Scopes(Protocol):
         ...
 
 
-class Everything:
+class UnrestrictedScopes:
     """`Scopes` that allow every interaction."""
 
     def may(self, interaction: str, resource_type: str) -> bool:
@@ -27,7 +27,7 @@ class Everything:
 
 
 @dataclass(frozen=True, slots=True)
-class Asker:
+class FhirRequester:
     """The practitioner, application and purpose behind a request.
 
     Attributes:
@@ -41,7 +41,7 @@ class Asker:
 
     session: Session
     purpose: str = TREATMENT
-    scopes: Scopes = field(default_factory=Everything)
+    scopes: Scopes = field(default_factory=UnrestrictedScopes)
     patient: bytes | None = None
     application: bytes | None = None
     automated: bool = False

@@ -7,7 +7,7 @@ from typing import Protocol
 
 import msgspec
 
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 
 
 class Subscriber(msgspec.Struct, frozen=True):
@@ -35,7 +35,7 @@ class Subscribers(Protocol):
         """Return whether the subscriber is still authorised, using only the endpoint's local data."""
         ...
 
-    async def again(self, who: Subscriber) -> Asker | None:
+    async def again(self, who: Subscriber) -> FhirRequester | None:
         """Return a current requester for the subscriber, or None if their access has ended.
 
         Raises:
@@ -44,6 +44,6 @@ class Subscribers(Protocol):
         ...
 
 
-def by_itself(asker: Asker, who: Subscriber) -> Asker:
+def automated_requester(asker: FhirRequester, who: Subscriber) -> FhirRequester:
     """Return the requester with the subscription's purpose and patient, marked as automated for the access log."""
     return replace(asker, purpose=who.purpose or asker.purpose, patient=who.patient, automated=True)

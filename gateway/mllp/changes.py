@@ -15,18 +15,18 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from consilium.gateway.mllp import retractions as over
-from consilium.gateway.mllp.message_store import Said, Standing
-from consilium.gateway.mllp.record_ids import ORIGINAL, Names, named
+from consilium.gateway.mllp.message_store import Standing, TopicRecord
+from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds, named
 from consilium.ingest.queue.api import Change
-from consilium.ingest.readers.converted import Json, sound
+from consilium.ingest.readers.converted import Json, valid_resources
 from consilium.ingest.readers.hl7v2 import patients
 from consilium.ingest.readers.hl7v2.framing import Message
-from consilium.ingest.readers.hl7v2.identity import About, Words
+from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
 from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS, claims
-from consilium.ingest.readers.hl7v2.messages import Maker, Read, read
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage, ResourceBuilder, read
 from consilium.ingest.readers.hl7v2.reader import MEDIA_TYPE
-from consilium.ingest.readers.original import kept
-from consilium.ingest.readers.reader import Claim, Resource
+from consilium.ingest.readers.original import original_document
+from consilium.ingest.readers.reader import MergeAssertion, Resource
 from consilium.ingest.validation.demographics import (
     SALT_BYTES,
     Traits,
@@ -35,7 +35,7 @@ from consilium.ingest.validation.demographics import (
     joined,
     read_traits,
 )
-from consilium.ingest.validation.patient_identifiers import names_nobody
+from consilium.ingest.validation.patient_identifiers import is_placeholder_number
 from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ledger.errors import Refused
 
@@ -49,7 +49,7 @@ _NO_BASE: Final = uuid.UUID(int=0)
 
 
 @dataclass(slots=True)
-class Changed:
+class MessageEffects:
     """The effects of one message.
 
     `patient` is submitted with `changes` if `is_told` is set: for an ADT message, which is authoritative for
@@ -62,19 +62,19 @@ class Changed:
     traits: Traits | None
     """The patient's updated demographics, if the message adds to them."""
     changes: list[Change] = field(default_factory=list)
-    said: list[Said] = field(default_factory=list)
+    said: list[TopicRecord] = field(default_factory=list)
     over: list[str] = field(default_factory=list)
-    claims: list[Claim] = field(default_factory=list)
+    claims: list[MergeAssertion] = field(default_factory=list)
 
 
-class Changes:
+class MessageConverter:
     """Converts one institution's messages to record changes. Methods block on disk I/O."""
 
-    def __init__(self, names: Names, standing: Standing) -> None:
+    def __init__(self, names: RecordIds, standing: Standing) -> None:
         self._names = names
         self._standing = standing
 
-    def of(self, message: Message, now_ms: int) -> Changed:
+    def of(self, message: Message, now_ms: int) -> MessageEffects:
         """Return the effects of a message. Raises Refused `bundle.*`, `mllp.nobodys`, `mllp.unusable`."""
         found = read(message, "utf-8")
         persons = found.all("PID")
@@ -87,10 +87,10 @@ class Changes:
             raise Refused("mllp.nobodys")
         name = self._names.name("Patient", *key)
         told = patients.patient(persons[0], numbers)
-        if names_nobody(key[1]) and not self._is_described(name, told):
+        if is_placeholder_number(key[1]) and not self._is_described(name, told):
             raise Refused("mllp.nobodys")
         traits, is_same = self._described(name, told)
-        changed = Changed(
+        changed = MessageEffects(
             Change(name, json.dumps(named(told, name, now_ms)).encode()),
             len(persons) == 1 and (not is_same or (found.kind == "ADT" and found.event not in EVENTS)),
             traits,
@@ -119,20 +119,22 @@ class Changes:
 class _Message:
     """Converts one message about one patient."""
 
-    def __init__(self, found: Read, patient: str, names: Names, standing: Standing, now_ms: int) -> None:
+    def __init__(
+        self, found: ParsedMessage, patient: str, names: RecordIds, standing: Standing, now_ms: int
+    ) -> None:
         self._found = found
         self._patient = patient
         self._names = names
         self._standing = standing
         self._now_ms = now_ms
-        self._about: dict[str, About] = {}
+        self._about: dict[str, ResourceKey] = {}
 
-    def read(self, message: Message, changed: Changed) -> None:
+    def read(self, message: Message, changed: MessageEffects) -> None:
         """Add the message's new and retracted records to `changed`."""
-        maker = Maker(self._found, self._patient, _NO_BASE, "", self._name)
-        made = {str(one.full_url): one for one in sound(maker.made(lambda segments: True), [])}
+        maker = ResourceBuilder(self._found, self._patient, _NO_BASE, "", self._name)
+        made = {str(one.full_url): one for one in valid_resources(maker.made(lambda segments: True), [])}
         wrong = {name for name, one in made.items() if one.value.get("status") == _IN_ERROR}
-        ended, deleted = over.ended(self._found), over.deleted(self._found)
+        ended, deleted = over.retracted_topics(self._found), over.deleted_diagnoses(self._found)
         topics = over.lists(self._found) | {self._about[name].topic: self._about[name] for name in made}
         stands = {
             name
@@ -156,17 +158,17 @@ class _Message:
                 stands.discard(name)
                 continue
             changed.changes.append(Change(name, raw))
-            changed.said.append(Said(self._topic(self._about[name].topic), name))
+            changed.said.append(TopicRecord(self._topic(self._about[name].topic), name))
         if not (wrong or any(ended.values())):
             original = self._original(message, stands, topics.keys() | ended.keys())
             changed.changes.append(original)
-            changed.said += [Said(self._topic(words), original.reference) for words in topics]
+            changed.said += [TopicRecord(self._topic(words), original.reference) for words in topics]
             gone.pop(original.reference, None)
         changed.over += sorted(gone)
         for name, is_wrong in sorted(gone.items()):
             changed.changes.append(Change(name, None, is_wrong))
 
-    def _name(self, value: Json, about: About) -> tuple[Json, str]:
+    def _name(self, value: Json, about: ResourceKey) -> tuple[Json, str]:
         """Derive a resource's reference from its subject, with a suffix if it repeats or was retracted before."""
         kind = str(value["resourceType"])
         said = [self._patient, self._found.sender, *about.topic, "", *about.name]
@@ -175,7 +177,7 @@ class _Message:
         self._about[name] = about
         return named(value, name, self._now_ms), name
 
-    def _topic(self, words: Words) -> bytes:
+    def _topic(self, words: KeyParts) -> bytes:
         return self._names.topic(self._patient, self._found.sender, *words)
 
     def _outdated(self, known: Set[str], stands: Set[str], wrong: Set[str], is_list: bool) -> set[str]:
@@ -185,7 +187,7 @@ class _Message:
         return {one for one in known if one not in stands and not one.startswith(ORIGINAL)}
 
     def _whole(
-        self, name: str, one: Resource, before: Mapping[Words, Set[str]], gone: Mapping[str, bool]
+        self, name: str, one: Resource, before: Mapping[KeyParts, Set[str]], gone: Mapping[str, bool]
     ) -> bytes | None:
         """Return a record's bytes. A report lists all active results of its order, or is None if there are none.
 
@@ -202,7 +204,7 @@ class _Message:
         value = json.loads(one.raw) | {"result": [{"reference": other} for other in results]}
         return json.dumps(value).encode() if results else None
 
-    def _original(self, message: Message, stands: Set[str], topics: Set[Words]) -> Change:
+    def _original(self, message: Message, stands: Set[str], topics: Set[KeyParts]) -> Change:
         """Return the record that stores the original message.
 
         It replaces an earlier original about the same records.
@@ -210,7 +212,7 @@ class _Message:
         about = sorted(stands) or sorted("\n".join(words) for words in topics)
         while self._standing.is_spent(name := self._names.original(self._patient, self._found.kind, *about)):
             about.append(_AGAIN)
-        original = kept(message.raw, MEDIA_TYPE, "", self._patient, sorted(stands))
+        original = original_document(message.raw, MEDIA_TYPE, "", self._patient, sorted(stands))
         if isinstance(original, Problem):
             raise refuse([original])
         return Change(name, json.dumps(named(json.loads(original.raw), name, self._now_ms)).encode())

@@ -38,7 +38,7 @@ class Frame:
     is_cut: bool = False
 
 
-class Frames:
+class FrameParser:
     """An incremental parser that turns received bytes into complete frames."""
 
     def __init__(self) -> None:

@@ -15,15 +15,15 @@ from typing import Final
 import structlog
 
 from consilium.gateway.mllp import acknowledgements
-from consilium.gateway.mllp.changes import Changed, Changes
+from consilium.gateway.mllp.changes import MessageConverter, MessageEffects
 from consilium.gateway.mllp.frames import Frame, framed
 from consilium.gateway.mllp.header import Header, header_of
 from consilium.gateway.mllp.message_store import Standing
-from consilium.gateway.mllp.record_ids import Names
-from consilium.ingest.queue.api import Delivery, Road
+from consilium.gateway.mllp.record_ids import RecordIds
+from consilium.ingest.queue.api import IngestionBatch, IngestionQueue
 from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.survey import Trailers
-from consilium.ingest.readers.reader import Claim
+from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.validation.problems import refuse
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
@@ -41,7 +41,7 @@ _BATCHES: Final = frozenset({b"BHS", b"FHS"})
 _log: Final = structlog.get_logger("gateway")
 
 
-class Taking:
+class MessageHandler:
     """Passes HL7 v2 messages to the ingestion queue and builds their acknowledgements.
 
     `tell` receives patient merge and link assertions, which are never applied automatically. It may block.
@@ -49,15 +49,15 @@ class Taking:
 
     def __init__(
         self,
-        road: Road,
-        names: Names,
+        road: IngestionQueue,
+        names: RecordIds,
         standing: Standing,
         clock_ms: Callable[[], int],
-        tell: Callable[[Claim], None],
+        tell: Callable[[MergeAssertion], None],
     ) -> None:
         self._road = road
         self._standing = standing
-        self._changes = Changes(names, standing)
+        self._changes = MessageConverter(names, standing)
         self._clock_ms = clock_ms
         self._tell = tell
         self._throttle = LogThrottle(at_once=REFUSALS_SAID)
@@ -124,17 +124,17 @@ class Taking:
         for claim in changed.claims:
             await asyncio.to_thread(self._tell, claim)
 
-    async def _deliver(self, key: bytes, changed: Changed) -> None:
+    async def _deliver(self, key: bytes, changed: MessageEffects) -> None:
         changes = (changed.patient, *changed.changes) if changed.is_told else tuple(changed.changes)
         try:
             if changes:
-                await self._road.take(Delivery(key, SOURCE, changes))
+                await self._road.take(IngestionBatch(key, SOURCE, changes))
         except Refused as refusal:
             if refusal.code != _UNKNOWN or changed.is_told:
                 raise
-            await self._road.take(Delivery(key, SOURCE, (changed.patient, *changes)))
+            await self._road.take(IngestionBatch(key, SOURCE, (changed.patient, *changes)))
 
-    def _settle(self, key: bytes, changed: Changed) -> None:
+    def _settle(self, key: bytes, changed: MessageEffects) -> None:
         self._standing.finish(key)
         if changed.traits is not None:
             self._standing.describe(changed.patient.reference, changed.traits)

@@ -17,14 +17,14 @@ from typing import Final
 import structlog
 
 from consilium.gateway.mllp import acknowledgements
-from consilium.gateway.mllp.frames import END, Frame, Frames, framed
+from consilium.gateway.mllp.frames import END, Frame, FrameParser, framed
 from consilium.gateway.mllp.header import header_of
 from consilium.gateway.mllp.settings import Network, may_send
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.logging.throttle import LogThrottle
-from consilium.runtime.net.abort import cut
-from consilium.runtime.net.listener import Door
+from consilium.runtime.net.abort import abort_transport
+from consilium.runtime.net.listener import PortListener
 
 CONNECTIONS_MAX: Final = 128
 FRAME_TIMEOUT_S: Final = 120.0
@@ -70,12 +70,12 @@ class Listener:
         self._senders = senders
         self._tls = tls
         self._answer = answer
-        self._door = Door("mllp", host, port)
+        self._door = PortListener("mllp", host, port)
         self.port: int = self._door.port
         self._open: dict[asyncio.Task[None], _Connection] = {}
         self._large = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
         self._throttle = LogThrottle()
-        self._accepting = asyncio.create_task(self._door.run(self._let_in), name="mllp.accept")
+        self._accepting = asyncio.create_task(self._door.run(self._admit), name="mllp.accept")
 
     async def close(self) -> None:
         """Stop listening and close all connections. Senders will resend unacknowledged messages."""
@@ -85,15 +85,15 @@ class Listener:
         await asyncio.gather(*tasks, return_exceptions=True)
         self._door.close()
 
-    def _let_in(self, raw: sockets.socket, host: str) -> None:
+    def _admit(self, raw: sockets.socket, host: str) -> None:
         if not may_send(host, self._senders):
-            self._say("mllp.not_allowed", host)
+            self._log_warning("mllp.not_allowed", host)
             raw.close()
             return
         if len(self._open) >= CONNECTIONS_MAX:
             silent = [task for task, one in self._open.items() if not one.is_busy]
             if not silent:
-                self._say("mllp.too_many_connections", host)
+                self._log_warning("mllp.too_many_connections", host)
                 raw.close()
                 return
             min(silent, key=lambda task: self._open[task].heard_s).cancel()
@@ -124,16 +124,16 @@ class Listener:
             await _Conversation(one, reader, writer, self._answer, self._large).run()
             transport.close()
         except Refused as refusal:
-            self._say(refusal.code, one.host)
+            self._log_warning(refusal.code, one.host)
             if transport is not None:
                 transport.close()
         except (TimeoutError, OSError) as error:
             _log.info("mllp.connection_lost", host=one.host, error=str(error) or type(error).__name__)
         finally:
             if transport is not None and not transport.is_closing():
-                cut(transport)
+                abort_transport(transport)
 
-    def _say(self, code: str, host: str) -> None:
+    def _log_warning(self, code: str, host: str) -> None:
         if (unsaid := self._throttle.due((code, host))) is not None:
             _log.warning(code, host=host, unsaid=unsaid)
 
@@ -154,7 +154,7 @@ class _Conversation:
         self._writer = writer
         self._answer = answer
         self._large = large
-        self._frames = Frames()
+        self._frames = FrameParser()
 
     async def run(self) -> None:
         """Serve the connection until the sender closes it.
@@ -168,7 +168,7 @@ class _Conversation:
                 async with contextlib.AsyncExitStack() as turn:
                     await self._rest(turn)
             elif chunk := await self._reader.read(CHUNK_BYTES):
-                await self._hear(chunk)
+                await self._process_chunk(chunk)
             else:
                 return
 
@@ -188,16 +188,16 @@ class _Conversation:
                 raise await self._refused(Refused("mllp.unfinished")) from None
             if not chunk:
                 raise Refused("mllp.unfinished")
-            if await self._hear(chunk):
+            if await self._process_chunk(chunk):
                 return
 
-    async def _hear(self, chunk: bytes) -> int:
+    async def _process_chunk(self, chunk: bytes) -> int:
         """Process and acknowledge the messages that a chunk completes, and return their number."""
         self._one.is_busy = True
         count = 0
         try:
             for frame in self._frames.feed(chunk):
-                await self._say(await self._answer(frame))
+                await self._send(await self._answer(frame))
                 count += 1
         except Refused as refusal:
             raise await self._refused(refusal) from None
@@ -210,7 +210,7 @@ class _Conversation:
         """Send a final negative acknowledgement, if the message's header has arrived, and return the error."""
         header = header_of(self._frames.begun)
         if header is not None:
-            await self._say(framed(acknowledgements.refused(header, refusal)))
+            await self._send(framed(acknowledgements.refused(header, refusal)))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LINGER_S):
                     while chunk := await self._reader.read(CHUNK_BYTES):
@@ -218,7 +218,7 @@ class _Conversation:
                             break
         return refusal
 
-    async def _say(self, answer: bytes) -> None:
+    async def _send(self, answer: bytes) -> None:
         if answer:
             self._writer.write(answer)
             async with asyncio.timeout(ANSWER_TIMEOUT_S):

@@ -35,7 +35,7 @@ CREATE TABLE IF NOT EXISTS person (reference TEXT PRIMARY KEY, traits BLOB NOT N
 """
 
 
-class Said(NamedTuple):
+class TopicRecord(NamedTuple):
     """Links a record (`Observation/v2-…`) to its topic."""
 
     topic: bytes
@@ -50,7 +50,7 @@ class Standing:
 
     def __init__(self, path: Path) -> None:
         self._lock = threading.Lock()
-        with self._told():
+        with self._locked():
             path.touch(SECRET_MODE)
             self._table = sqlite3.connect(
                 path, timeout=LOCK_TIMEOUT_S, check_same_thread=False, isolation_level=None
@@ -66,18 +66,18 @@ class Standing:
 
     def of(self, topic: bytes) -> set[str]:
         """Return the references of a topic's active records."""
-        with self._told():
+        with self._locked():
             found = self._table.execute("SELECT reference FROM standing WHERE topic = ?", (topic,))
             return {str(reference) for (reference,) in found}
 
     def person(self, reference: str) -> Traits | None:
         """Return a patient's stored demographics, or None if there are none."""
-        with self._told():
+        with self._locked():
             found = self._table.execute("SELECT traits FROM person WHERE reference = ?", (reference,))
             row = found.fetchone()
         return None if row is None else demographics.decode(row[0])
 
-    def begin(self, delivery: bytes, said: Iterable[Said], over: Iterable[str]) -> list[Said]:
+    def begin(self, delivery: bytes, said: Iterable[TopicRecord], over: Iterable[str]) -> list[TopicRecord]:
         """Durably note a batch's new records (`said`) and pending retractions (`over`).
 
         Return the rows that were added.
@@ -91,7 +91,7 @@ class Standing:
                 if table.execute("INSERT OR IGNORE INTO standing VALUES (?, ?)", one).rowcount
             ]
 
-    def undo(self, delivery: bytes, begun: Iterable[Said]) -> None:
+    def undo(self, delivery: bytes, begun: Iterable[TopicRecord]) -> None:
         """Roll back `begin` after the queue rejected the batch."""
         with self._write() as table:
             table.execute("DELETE FROM ending WHERE delivery = ?", (delivery,))
@@ -107,7 +107,7 @@ class Standing:
 
     def is_spent(self, reference: str) -> bool:
         """Return whether a reference was retracted. It is never reused, because its record may have been erased."""
-        with self._told():
+        with self._locked():
             found = self._table.execute("SELECT 1 FROM spent WHERE reference = ?", (reference,))
             return found.fetchone() is not None
 
@@ -121,18 +121,18 @@ class Standing:
     def forget(self, is_theirs: Callable[[str], bool]) -> None:
         """Durably erase the demographics and records whose references match `is_theirs`."""
         known = "SELECT reference FROM person UNION SELECT reference FROM standing"
-        with self._told():
+        with self._locked():
             references = [one for (one,) in self._table.execute(known)]
         rows = [(one,) for one in references if is_theirs(one)]
         with self._write() as table:
             table.executemany("DELETE FROM person WHERE reference = ?", rows)
             table.executemany("DELETE FROM standing WHERE reference = ?", rows)
-        with self._told():  # The write-ahead log still holds the deleted rows.
+        with self._locked():  # The write-ahead log still holds the deleted rows.
             self._table.execute("PRAGMA wal_checkpoint(TRUNCATE)")
 
     @contextmanager
     def _write(self) -> Iterator[sqlite3.Connection]:
-        with self._told():
+        with self._locked():
             self._table.execute("BEGIN IMMEDIATE")
             try:
                 yield self._table
@@ -142,7 +142,7 @@ class Standing:
             self._table.execute("COMMIT")
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _locked(self) -> Iterator[None]:
         with self._lock:
             try:
                 yield

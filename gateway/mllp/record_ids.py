@@ -23,7 +23,7 @@ _NAME: Final = Tag("consilium/messages-name/1")
 _TOPIC: Final = Tag("consilium/messages-topic/1")
 
 
-class Names:
+class RecordIds:
     """Derives record references and topic keys from `root`, the root secret of the institution's wallet."""
 
     def __init__(self, root: bytes) -> None:

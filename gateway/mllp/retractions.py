@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.ingest.readers.hl7v2 import identity
-from consilium.ingest.readers.hl7v2.identity import About, Words
-from consilium.ingest.readers.hl7v2.messages import Read
+from consilium.ingest.readers.hl7v2.identity import KeyParts, ResourceKey
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.validation.problems import Problem, refuse
 
 _VISIT_DELETED: Final = "A23"
@@ -19,7 +19,7 @@ _CANCELLED, _OBSOLETE = "CA", "OB"
 _LISTS: Final = ("AL1", "DG1")
 
 
-def ended(found: Read) -> dict[Words, bool]:
+def retracted_topics(found: ParsedMessage) -> dict[KeyParts, bool]:
     """Return the topics that this message retracts, each with a flag for entered-in-error.
 
     Raises:
@@ -28,7 +28,7 @@ def ended(found: Read) -> dict[Words, bool]:
     if found.kind == "ADT" and found.event == _VISIT_DELETED:
         stay = _stay(found)
         return dict.fromkeys((stay, ("diagnoses", *stay), ("measured", *stay)), True)
-    topics: dict[Words, bool] = {}
+    topics: dict[KeyParts, bool] = {}
     for txa in found.all("TXA")[:1] if found.kind == "MDM" else []:
         said = txa.text(19).upper()
         if found.event == _DOCUMENT_CANCELLED and not txa.text(12):
@@ -46,7 +46,7 @@ def ended(found: Read) -> dict[Words, bool]:
     return topics
 
 
-def lists(found: Read) -> dict[Words, About]:
+def lists(found: ParsedMessage) -> dict[KeyParts, ResourceKey]:
     """Return the allergy and diagnosis lists in an ADT message, including empty ones such as `AL1|1||""`."""
     if found.kind != "ADT":
         return {}
@@ -55,11 +55,11 @@ def lists(found: Read) -> dict[Words, About]:
     return {about.topic: about for about in each}
 
 
-def deleted(found: Read) -> set[About]:
+def deleted_diagnoses(found: ParsedMessage) -> set[ResourceKey]:
     """Return the diagnoses that the message marks for deletion."""
     stay = _stay(found)
     return {identity.in_a_list(one, stay) for one in found.all("DG1") if one.text(21).upper() == "D"}
 
 
-def _stay(found: Read) -> Words:
+def _stay(found: ParsedMessage) -> KeyParts:
     return identity.visit(list(found.segments))

@@ -17,10 +17,10 @@ from aiohttp import hdrs, web
 
 from consilium.gateway.charts.polling import QUESTION
 from consilium.gateway.rest.addresses import BASE
-from consilium.gateway.rest.outcomes import Told, kind_of, outcome, outcome_of
-from consilium.gateway.rest.responses import BODY_BYTES_MAX, answer, encode
+from consilium.gateway.rest.outcomes import HttpError, kind_of, outcome, outcome_of
+from consilium.gateway.rest.responses import BODY_BYTES_MAX, encode, fhir_response
 from consilium.ledger.errors import Refused
-from consilium.runtime.net.abort import cut
+from consilium.runtime.net.abort import abort_transport
 
 ANSWERED_S: Final = 60.0
 """The timeout for handling a request, including reading its body and waiting for access decisions."""
@@ -41,7 +41,7 @@ _log = structlog.get_logger("gateway")
 
 
 @runtime_checkable
-class Long(Protocol):
+class SlowResponse(Protocol):
     """A response that needs a longer write timeout."""
 
     def written_s(self, at_least_s: float) -> float:
@@ -70,7 +70,9 @@ def application(
         heard(request.protocol)
         return await _written(request, handler)
 
-    app = web.Application(middlewares=[bounded, _open_to_pages, _telling], client_max_size=BODY_BYTES_MAX)
+    app = web.Application(
+        middlewares=[bounded, _cors_middleware, _error_middleware], client_max_size=BODY_BYTES_MAX
+    )
     app[BASE] = base
     app[_ORIGINS] = origins
     app.add_routes([web.RouteDef(one.method, one.path + SLASH, one.handler, one.kwargs) for one in routes])
@@ -88,19 +90,19 @@ async def _written(request: web.Request, handler: _Handler) -> web.StreamRespons
         )
         response.headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
         response.force_close()
-    limit_s = response.written_s(WRITTEN_S) if isinstance(response, Long) else WRITTEN_S
+    limit_s = response.written_s(WRITTEN_S) if isinstance(response, SlowResponse) else WRITTEN_S
     try:
         async with asyncio.timeout(limit_s):
             await response.prepare(request)
             await response.write_eof()
     except TimeoutError:
-        cut(request.transport)
+        abort_transport(request.transport)
     except ConnectionError:  # The client has disconnected.
         pass
     return response
 
 
-def question_of(request: web.Request) -> str:
+def polling_key(request: web.Request) -> str:
     """Return a key that identifies repeats of a request, which `polling` uses to detect automated requests."""
     path = request.path.rstrip("/")
     if request.method != hdrs.METH_GET or _A_PATIENT.fullmatch(path):
@@ -110,9 +112,9 @@ def question_of(request: web.Request) -> str:
 
 
 @web.middleware
-async def _telling(request: web.Request, handler: _Handler) -> web.StreamResponse:
+async def _error_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
     """Convert `Refused` errors and aiohttp's own errors to OperationOutcomes."""
-    QUESTION.set(question_of(request))
+    QUESTION.set(polling_key(request))
     try:
         return await handler(request)
     except Refused as refusal:
@@ -143,12 +145,12 @@ async def _refused(request: web.Request, refusal: Refused) -> web.StreamResponse
         headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
     if kind.status >= 500:
         _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
-        if not isinstance(refusal, Told):  # The node's internal details belong in the log only.
+        if not isinstance(refusal, HttpError):  # The node's internal details belong in the log only.
             refusal = Refused("gateway.unreachable")
     if refusal.code == "gateway.no_format":
         return _plain(kind.status, outcome(refusal), headers)
     try:
-        return await answer(request, outcome(refusal), status=kind.status, headers=headers)
+        return await fhir_response(request, outcome(refusal), status=kind.status, headers=headers)
     except Refused:  # The client accepts none of the supported formats.
         return _plain(kind.status, outcome(refusal), headers)
 
@@ -161,7 +163,7 @@ def _plain(status: int, told: object, headers: dict[str, str] | None = None) -> 
 
 
 @web.middleware
-async def _open_to_pages(request: web.Request, handler: _Handler) -> web.StreamResponse:
+async def _cors_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
     origin = request.headers.get(hdrs.ORIGIN)
     allowed = request.app[_ORIGINS]
     if origin is None or not (origin in allowed or "*" in allowed):

@@ -10,21 +10,21 @@ from typing import Any, Final, Protocol
 from aiohttp import hdrs, web
 
 from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 
 TOKEN_CHARS_MAX: Final = 8_192
 
 
-class Askers(Protocol):
+class TokenResolver(Protocol):
     """Resolves access tokens, which `gateway.smart` issues, to requesters."""
 
-    async def asker(self, token: str) -> Asker:
+    async def asker(self, token: str) -> FhirRequester:
         """Return the requester for a token. Raises Refused `gateway.unauthorised`."""
         ...
 
 
-async def who_asks(request: web.Request, askers: Askers) -> Asker:
+async def authenticate_request(request: web.Request, askers: TokenResolver) -> FhirRequester:
     """Authenticate a request and apply its purpose header.
 
     Raises Refused `gateway.unauthorised`, or as `for_purpose`.
@@ -41,13 +41,13 @@ def bearer(request: web.Request) -> str:
     return token.strip()
 
 
-def themselves(asker: Asker) -> dict[str, Any]:
+def requester_practitioner(asker: FhirRequester) -> dict[str, Any]:
     """Return the requester as the Practitioner resource to which `fhirUser` refers."""
     person = {"resourceType": "Practitioner", "id": asker.session.identity.hex(), "active": True}
     return {**person, "name": [{"text": asker.name}]} if asker.name else person
 
 
-def require_scope(asker: Asker, interaction: str, resource_type: str) -> None:
+def require_scope(asker: FhirRequester, interaction: str, resource_type: str) -> None:
     """Check that the scopes allow a SMART interaction, such as `r` or `s`. Raises Refused `gateway.out_of_scope`."""
     if not asker.scopes.may(interaction, resource_type):
         raise Refused("gateway.out_of_scope", f"{resource_type}.{interaction}")

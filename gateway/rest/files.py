@@ -17,7 +17,7 @@ SLOWEST_BYTES_S: Final = 256 * 1024
 """The minimum transfer rate. Slower clients are disconnected."""
 
 
-class FileAnswer(web.FileResponse):
+class FileDownload(web.FileResponse):
     """A file download that supports range requests. `bytes` is the file's size."""
 
     def __init__(self, path: Path, media_type: str) -> None:

@@ -13,21 +13,23 @@ from typing import Any, Final
 from aiohttp import web
 
 from consilium.client.operations.charts.accounting_export import instant
-from consilium.gateway.core.capability import Served, statement
+from consilium.gateway.core.capability import DeclaredCapabilities, statement
 from consilium.gateway.rest.addresses import ROOT, base_of
-from consilium.gateway.rest.responses import answer
+from consilium.gateway.rest.responses import fhir_response
 from consilium.runtime.clock import wall_ms
 
 ALIVE: Final = "/livez"
 HEALTH: Final = ("/healthz", "/health")
 
 
-def routes(parts: Sequence[Served], health: Callable[[], Awaitable[dict[str, Any]]]) -> list[web.RouteDef]:
+def routes(
+    parts: Sequence[DeclaredCapabilities], health: Callable[[], Awaitable[dict[str, Any]]]
+) -> list[web.RouteDef]:
     """Return the metadata and health routes. `health` returns a status object with the key `healthy`."""
     started = instant(wall_ms())
 
     async def metadata(request: web.Request) -> web.StreamResponse:
-        return await answer(request, statement(parts, base_of(request), started))
+        return await fhir_response(request, statement(parts, base_of(request), started))
 
     async def say(request: web.Request) -> web.StreamResponse:
         told = await health()

@@ -11,58 +11,63 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_away
+from consilium.runtime.transient_errors import is_transient_error
 
 CODES: Final = "urn:consilium:error"
 """The code system for Consilium error codes."""
 
 
-class Kind(NamedTuple):
+class ErrorStatus(NamedTuple):
     """An error's HTTP status and FHIR issue type."""
 
     status: int
     issue: str
 
 
-INVALID: Final = Kind(400, "invalid")
+INVALID: Final = ErrorStatus(400, "invalid")
 """The default for unlisted error codes."""
-AWAY: Final = Kind(503, "transient")
+AWAY: Final = ErrorStatus(503, "transient")
 
-KINDS: Final[Mapping[str, Kind]] = {
-    "accounting.denied": Kind(403, "forbidden"),
-    "gateway.denied": Kind(403, "forbidden"),
-    "gateway.ended": Kind(403, "expired"),
-    "gateway.no_format": Kind(406, "not-supported"),
-    "gateway.not_found": Kind(404, "not-found"),
-    "gateway.out_of_scope": Kind(403, "forbidden"),
-    "gateway.too_costly": Kind(400, "too-costly"),
-    "gateway.too_often": Kind(429, "throttled"),
-    "gateway.unauthorised": Kind(401, "login"),
+KINDS: Final[Mapping[str, ErrorStatus]] = {
+    "accounting.denied": ErrorStatus(403, "forbidden"),
+    "gateway.denied": ErrorStatus(403, "forbidden"),
+    "gateway.ended": ErrorStatus(403, "expired"),
+    "gateway.no_format": ErrorStatus(406, "not-supported"),
+    "gateway.not_found": ErrorStatus(404, "not-found"),
+    "gateway.out_of_scope": ErrorStatus(403, "forbidden"),
+    "gateway.too_costly": ErrorStatus(400, "too-costly"),
+    "gateway.too_often": ErrorStatus(429, "throttled"),
+    "gateway.unauthorised": ErrorStatus(401, "login"),
     "gateway.unreachable": AWAY,
-    "gateway.unsupported_media": Kind(415, "not-supported"),
-    "identity.key_not_authorised": Kind(401, "login"),
-    "identity.session_over": Kind(401, "login"),
-    "identity.suspended": Kind(401, "login"),
-    "staffroom.changed_elsewhere": Kind(409, "conflict"),
-    "staffroom.unknown_code": Kind(404, "not-found"),
+    "gateway.unsupported_media": ErrorStatus(415, "not-supported"),
+    "identity.key_not_authorised": ErrorStatus(401, "login"),
+    "identity.session_over": ErrorStatus(401, "login"),
+    "identity.suspended": ErrorStatus(401, "login"),
+    "staffroom.changed_elsewhere": ErrorStatus(409, "conflict"),
+    "staffroom.unknown_code": ErrorStatus(404, "not-found"),
 }
 
 
-class Place(NamedTuple):
+class ElementProblem(NamedTuple):
     """A validation problem: an element's path and what is wrong with it."""
 
     path: str
     reason: str
 
 
-class Told(Refused):
+class HttpError(Refused):
     """An error with an explicit HTTP status.
 
     `places` lists validation problems, and `remedy` overrides the catalogue's.
     """
 
     def __init__(
-        self, code: str, detail: str, kind: Kind, places: Sequence[Place] = (), remedy: str = ""
+        self,
+        code: str,
+        detail: str,
+        kind: ErrorStatus,
+        places: Sequence[ElementProblem] = (),
+        remedy: str = "",
     ) -> None:
         super().__init__(code, detail)
         self.remedy = remedy
@@ -70,19 +75,19 @@ class Told(Refused):
         self.places = places
 
 
-def kind_of(refusal: Refused) -> Kind:
+def kind_of(refusal: Refused) -> ErrorStatus:
     """Return the HTTP status and issue type for an error."""
-    if isinstance(refusal, Told):
+    if isinstance(refusal, HttpError):
         return refusal.kind
-    return KINDS.get(refusal.code, AWAY if is_away(refusal) else INVALID)
+    return KINDS.get(refusal.code, AWAY if is_transient_error(refusal) else INVALID)
 
 
 def outcome(refusal: Refused) -> dict[str, Any]:
     """Return an error as an OperationOutcome, with one issue per validation problem."""
     issue, remedy = kind_of(refusal).issue, refusal.entry.remedy
-    if isinstance(refusal, Told):
+    if isinstance(refusal, HttpError):
         remedy = refusal.remedy or remedy
-    if not isinstance(refusal, Told) or not refusal.places:
+    if not isinstance(refusal, HttpError) or not refusal.places:
         return outcome_of("error", issue, refusal.words, remedy, code=refusal.code)
     issues = []
     for path, reason in refusal.places:

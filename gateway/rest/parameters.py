@@ -22,7 +22,7 @@ ABOUT_THE_ANSWER: Final = frozenset({"_format", "_pretty"})
 
 
 @dataclass(slots=True)
-class Given:
+class OperationParameters:
     """An operation's text and resource parameters, by name."""
 
     texts: dict[str, list[str]] = field(default_factory=dict)
@@ -68,14 +68,14 @@ class Given:
             raise Refused("gateway.bad_request", f"{name} is not a valid FHIR date or dateTime") from None
 
 
-async def given(request: web.Request, known: Collection[str]) -> Given:
+async def read_parameters(request: web.Request, known: Collection[str]) -> OperationParameters:
     """Read a request's operation parameters.
 
     Raises:
         Refused: `gateway.bad_request` for a parameter not in `known`, unless handling is lenient, or
             `gateway.unsupported_media`.
     """
-    found = Given()
+    found = OperationParameters()
     for name, text in request.query.items():
         found.texts.setdefault(name, []).append(text)
     if request.method == hdrs.METH_POST and request.body_exists:
@@ -84,19 +84,19 @@ async def given(request: web.Request, known: Collection[str]) -> Given:
     if count > VALUES_MAX:
         raise Refused("gateway.bad_request", f"{count} values; a request has at most {VALUES_MAX}")
     unknown = (found.texts.keys() | found.resources.keys()) - set(known) - ABOUT_THE_ANSWER
-    if unknown and "handling=lenient" not in wishes(request):
+    if unknown and "handling=lenient" not in prefer_values(request):
         told = f"{', '.join(sorted(unknown))[:200]}: unknown parameter"
         raise Refused("gateway.bad_request", f"{told}; supported: {', '.join(sorted(known)) or 'none'}")
     return found
 
 
-def wishes(request: web.Request) -> set[str]:
+def prefer_values(request: web.Request) -> set[str]:
     """Return the normalised values of the Prefer header, such as `respond-async`."""
     told = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
     return {"".join(one.split()).lower() for one in told}
 
 
-def _take(body: Any, found: Given, known: Collection[str]) -> None:
+def _take(body: Any, found: OperationParameters, known: Collection[str]) -> None:
     """Add the values of a Parameters body.
 
     Any other resource is taken as the `resource` parameter, if there is one.

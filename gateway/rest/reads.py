@@ -19,17 +19,22 @@ from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
-from consilium.gateway.core.capability import Served
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
-from consilium.gateway.rest.authentication import Askers, require_scope, themselves, who_asks
+from consilium.gateway.rest.authentication import (
+    TokenResolver,
+    authenticate_request,
+    requester_practitioner,
+    require_scope,
+)
 from consilium.gateway.rest.bundles import bundle_entry, raw, searchset
-from consilium.gateway.rest.parameters import Given, given
-from consilium.gateway.rest.responses import JSON, answer, attachment, format_of, http_date
+from consilium.gateway.rest.parameters import OperationParameters, read_parameters
+from consilium.gateway.rest.responses import JSON, attachment, fhir_response, format_of, http_date
 from consilium.ingest.validation.periods import data_period
 from consilium.ledger.errors import Refused
 
-SERVED: Final = Served(
+SERVED: Final = DeclaredCapabilities(
     interactions=dict.fromkeys(sorted(definitions.resource_types()), ("read", "vread", "history-instance")),
     operations={
         "Patient": {"everything": "http://hl7.org/fhir/OperationDefinition/Patient-everything"},
@@ -40,16 +45,16 @@ EVERYTHING: Final = ("_count", "_from", "_since", "_sort", "_type", "end", "star
 NEWEST_FIRST: Final = "-_lastUpdated"
 
 
-class Accepted(Protocol):
+class PendingWriteReader(Protocol):
     """A source of accepted writes that have not yet appeared in a chart."""
 
-    async def read(self, asker: Asker, kind: str, identifier: str) -> Entry | None:
+    async def read(self, asker: FhirRequester, kind: str, identifier: str) -> Entry | None:
         """Return the requester's own pending version of a resource, or None."""
         ...
 
 
 def routes(
-    askers: Askers, charts: Charts, names: Names = NO_NAMES, accepted: Accepted | None = None
+    askers: TokenResolver, charts: Charts, names: Names = NO_NAMES, accepted: PendingWriteReader | None = None
 ) -> list[web.RouteDef]:
     """Return the read routes. `names` are institution names, which are served as Organization resources."""
     reader = _Reader(askers, charts, names, accepted)
@@ -65,7 +70,9 @@ def routes(
 
 
 class _Reader:
-    def __init__(self, askers: Askers, charts: Charts, names: Names, accepted: Accepted | None) -> None:
+    def __init__(
+        self, askers: TokenResolver, charts: Charts, names: Names, accepted: PendingWriteReader | None
+    ) -> None:
         self._accepted = accepted
         self._askers = askers
         self._charts = charts
@@ -73,12 +80,12 @@ class _Reader:
 
     async def read(self, request: web.Request) -> web.StreamResponse:
         kind, identifier = request.match_info["type"], request.match_info["id"]
-        asker = await who_asks(request, self._askers)
+        asker = await authenticate_request(request, self._askers)
         if (kind, identifier) == ("Practitioner", asker.session.identity.hex()):
-            return await answer(request, themselves(asker))
+            return await fhir_response(request, requester_practitioner(asker))
         require_scope(asker, "r", kind)
         if kind == "Organization" and identifier in self._institutions:
-            return await answer(request, _institution(identifier, self._institutions[identifier]))
+            return await fhir_response(request, _institution(identifier, self._institutions[identifier]))
         if self._accepted and (fresh := await self._accepted.read(asker, kind, identifier)) is not None:
             return await _one(request, fresh)
         for chart in await self._where(asker, kind, identifier):
@@ -117,12 +124,12 @@ class _Reader:
             "link": [{"relation": "self", "url": self_of(request)}],
             "entry": entries,
         }
-        return await answer(request, bundle)
+        return await fhir_response(request, bundle)
 
     async def everything(self, request: web.Request) -> web.StreamResponse:
-        asker = await who_asks(request, self._askers)
+        asker = await authenticate_request(request, self._askers)
         require_scope(asker, "r", "Patient")
-        asked = await given(request, EVERYTHING)
+        asked = await read_parameters(request, EVERYTHING)
         chart = await self._charts.open(asker, patient_of(request.match_info["id"]))
         base = base_of(request)
         wanted = await asyncio.to_thread(
@@ -146,12 +153,12 @@ class _Reader:
             query = urlencode([*more, ("_from", start + count)])
             further = f"{base}{request.path.removeprefix(ROOT)}?{query}"
         entries = [bundle_entry(one, base) for one in page]
-        return await answer(request, searchset(entries, self_of(request), len(found), further))
+        return await fhir_response(request, searchset(entries, self_of(request), len(found), further))
 
     async def original(self, request: web.Request) -> web.StreamResponse:
         """Serve a record's original bytes, wrapped in a Binary if the client accepts only FHIR."""
         identifier = request.match_info["id"]
-        asker = await who_asks(request, self._askers)
+        asker = await authenticate_request(request, self._askers)
         for chart in await self._where(asker, "Binary", identifier):
             binary = chart.find("Binary", identifier)
             if binary is not None:
@@ -166,13 +173,13 @@ class _Reader:
                         return attachment(entry.original, JSON)
                     data = base64.b64encode(entry.original).decode()
                     made = {"resourceType": "Binary", "id": identifier, "contentType": JSON, "data": data}
-                    return await answer(request, made)
+                    return await fhir_response(request, made)
         raise _missing("Binary", identifier)
 
     async def _versions(self, request: web.Request) -> list[Entry]:
         """Return all readable versions of the requested resource, newest first."""
         kind, identifier = request.match_info["type"], request.match_info["id"]
-        asker = await who_asks(request, self._askers)
+        asker = await authenticate_request(request, self._askers)
         require_scope(asker, "r", kind)
         for chart in await self._where(asker, kind, identifier):
             newest = chart.find(kind, identifier)
@@ -181,7 +188,7 @@ class _Reader:
                 return found
         raise _missing(kind, identifier)
 
-    async def _where(self, asker: Asker, kind: str, identifier: str) -> Sequence[OpenChart]:
+    async def _where(self, asker: FhirRequester, kind: str, identifier: str) -> Sequence[OpenChart]:
         """Return the charts to look in: the requested Patient's, the launch patient's, or all that are open."""
         if kind == "Patient" and not any(
             one.find(kind, identifier) is not None for one in self._charts.opened(asker)
@@ -192,7 +199,7 @@ class _Reader:
         return self._charts.opened(asker)
 
 
-def _wanted(chart: OpenChart, asked: Given) -> Iterator[Entry]:
+def _wanted(chart: OpenChart, asked: OperationParameters) -> Iterator[Entry]:
     """Yield the entries that match `_type`, `_since`, `start` and `end`. Undated entries pass the care date filter."""
     types = set(asked.listed("_type"))
     since, start, end = (asked.time(name) for name in ("_since", "start", "end"))
@@ -239,7 +246,7 @@ async def _one(request: web.Request, entry: Entry) -> web.StreamResponse:
     known = [one.strip() for one in request.headers.get(hdrs.IF_NONE_MATCH, "").split(",")]
     if "*" in known or headers[hdrs.ETAG] in known or f'"{entry.version}"' in known:
         return web.Response(status=304, headers={**headers, hdrs.CACHE_CONTROL: "no-store"})
-    return await answer(request, raw(entry), headers=headers)
+    return await fhir_response(request, raw(entry), headers=headers)
 
 
 def _content(binary: Entry) -> bytes:

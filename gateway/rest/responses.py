@@ -112,7 +112,7 @@ def _format(name: str) -> str | None:
     return _FORMATS.get(kind)
 
 
-async def answer(
+async def fhir_response(
     request: web.Request,
     resource: Any,
     *,

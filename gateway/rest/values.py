@@ -22,7 +22,9 @@ async def read_value(request: web.Request, kind: type[T]) -> T:
         raise Refused("gateway.bad_request", str(error)) from None
 
 
-def answered(value: Any, status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:
+def private_json_response(
+    value: Any, status: int = 200, headers: Mapping[str, str] | None = None
+) -> web.Response:
     """Return a JSON response that must not be cached."""
     return web.Response(
         status=status,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from consilium.formats import dates
-from consilium.gateway.search.wanting import Wanted, bad_value, split_prefix
+from consilium.gateway.search.predicates import ValuePredicate, bad_value, split_prefix
 
 Span = tuple[int, int]
 
@@ -52,7 +52,7 @@ def _between(period: Mapping[str, Any]) -> Iterator[Span]:
         yield starts[0][0] if starts else EARLIEST, ends[0][1] if ends else LATEST
 
 
-def wanted(text: str, now: int) -> Wanted:
+def wanted(text: str, now: int) -> ValuePredicate:
     """Parse a date search value with its prefix. `now`, in microseconds, is used for `ap`. Raises Refused."""
     prefix, written = split_prefix(text)
     try:
@@ -63,7 +63,7 @@ def wanted(text: str, now: int) -> Wanted:
         # HL7 recommends a margin of 10% of the distance from now.
         margin = abs(now - low) // 10
         low, high = low - margin, high + margin
-    return Wanted(_TESTS[prefix](low, high))
+    return ValuePredicate(_TESTS[prefix](low, high))
 
 
 _TESTS: Final[Mapping[str, Callable[[int, int], Callable[[Span], bool]]]] = {

@@ -10,7 +10,7 @@ from typing import Final
 
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.search.index import index_of, values_of
-from consilium.gateway.search.query import Including
+from consilium.gateway.search.query import IncludeRule
 from consilium.ledger.errors import Refused
 
 ROUNDS_MAX: Final = 4
@@ -19,7 +19,7 @@ INCLUDED_MAX: Final = 2_000
 
 
 def included(
-    chart: OpenChart, matched: Sequence[Entry], including: Sequence[Including], may: Callable[[str], bool]
+    chart: OpenChart, matched: Sequence[Entry], including: Sequence[IncludeRule], may: Callable[[str], bool]
 ) -> list[Entry]:
     """Return the distinct resources to include, limited to the types that `may` allows. Raises `search.over_limit`."""
     known = {(one.type, one.id) for one in matched}
@@ -47,7 +47,7 @@ def included(
     return found
 
 
-def _led_to(chart: OpenChart, reached: Sequence[Entry], rule: Including) -> Iterator[Entry]:
+def _led_to(chart: OpenChart, reached: Sequence[Entry], rule: IncludeRule) -> Iterator[Entry]:
     if rule.reverse:
         index = index_of(chart, rule.type)
         for parameter in rule.parameters:

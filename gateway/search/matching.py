@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.search.index import TypeIndex, index_of
-from consilium.gateway.search.query import Chained, Comparison, Criterion, Missing, ReferredTo
+from consilium.gateway.search.query import Chained, Comparison, Criterion, Missing, ReverseChain
 
 
 def places(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> Sequence[int]:
@@ -57,7 +57,7 @@ def _meeting(chart: OpenChart, index: TypeIndex, criterion: Criterion, among: It
                 names.update((kind, those.entries[place].id) for place in places(chart, those, [one]))
             values = index.values(parameter)
             return [place for place in among if not names.isdisjoint(values[place])]
-        case ReferredTo(source, parameter, there):
+        case ReverseChain(source, parameter, there):
             those = index_of(chart, source)
             referring = those.values(parameter)
             keys = {key for place in places(chart, those, [there]) for key in referring[place]}

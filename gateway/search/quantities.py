@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final, NamedTuple
 
-from consilium.gateway.search.wanting import Wanted, bad_value, plain, split, split_prefix
+from consilium.gateway.search.predicates import ValuePredicate, bad_value, plain, split, split_prefix
 
 CURRENCIES: Final = "urn:iso:std:iso:4217"
 NUMBER_CHARS_MAX: Final = 40
@@ -73,12 +73,12 @@ def _decimal(value: Any) -> Decimal:
     return found
 
 
-def wanted_number(text: str) -> Wanted:
+def wanted_number(text: str) -> ValuePredicate:
     """Parse a number search value with its prefix. Raises Refused `search.bad_value`."""
-    return Wanted(_test(text, text))
+    return ValuePredicate(_test(text, text))
 
 
-def wanted(text: str) -> Wanted:
+def wanted(text: str) -> ValuePredicate:
     """Parse `5.4`, `5.4|system|code` or `5.4||unit`, with a prefix. Raises Refused `search.bad_value`."""
     number, *unit = (plain(part) for part in split(text, "|"))
     if len(unit) not in (0, 2):
@@ -86,10 +86,10 @@ def wanted(text: str) -> Wanted:
     test = _test(number, text)
     system, code = unit or ("", "")
     if not system and not code:
-        return Wanted(test)
+        return ValuePredicate(test)
     if not system:
-        return Wanted(lambda one: code in (one.code, one.unit) and test(one))
-    return Wanted(lambda one: one.system == system and (not code or code == one.code) and test(one))
+        return ValuePredicate(lambda one: code in (one.code, one.unit) and test(one))
+    return ValuePredicate(lambda one: one.system == system and (not code or code == one.code) and test(one))
 
 
 def _test(written: str, text: str) -> Callable[[Amount], bool]:

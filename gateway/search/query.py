@@ -15,7 +15,7 @@ from typing import Final, Literal
 
 from consilium.gateway.search import dates, index, quantities, references, texts, tokens
 from consilium.gateway.search.parameters import Parameter, parameters, types
-from consilium.gateway.search.wanting import Wanted, bad_value, split
+from consilium.gateway.search.predicates import ValuePredicate, bad_value, split
 from consilium.ledger.errors import Refused
 
 QUERY_BYTES_MAX: Final = 5_000
@@ -39,7 +39,7 @@ class Comparison:
     """Matches resources with any of the values, or with none if `negated`. `aspect` selects the part to compare."""
 
     parameter: Parameter
-    wanted: tuple[Wanted, ...]
+    wanted: tuple[ValuePredicate, ...]
     aspect: str = index.PLAIN
     negated: bool = False
 
@@ -66,7 +66,7 @@ class Chained:
 
 
 @dataclass(frozen=True, slots=True)
-class ReferredTo:
+class ReverseChain:
     """A reverse chain (`_has`): matches resources referenced by a resource of `type` that meets `there`."""
 
     type: str
@@ -74,11 +74,11 @@ class ReferredTo:
     there: Criterion
 
 
-Criterion = Comparison | Missing | Chained | ReferredTo
+Criterion = Comparison | Missing | Chained | ReverseChain
 
 
 @dataclass(frozen=True, slots=True)
-class Including:
+class IncludeRule:
     """An `_include`, or a `_revinclude` if `reverse` is set. `again` means `:iterate`."""
 
     type: str
@@ -104,7 +104,7 @@ class Query:
     given: list[tuple[str, str]] = field(default_factory=list)
     ignored: list[str] = field(default_factory=list)
     criteria: list[Criterion] = field(default_factory=list)
-    including: list[Including] = field(default_factory=list)
+    including: list[IncludeRule] = field(default_factory=list)
     sort: tuple[SortKey, ...] = ()
     count: int = COUNT_DEFAULT
     summary: Literal["true", "text", "data", "count", "false"] = "false"
@@ -112,7 +112,7 @@ class Query:
     total: bool = True
 
 
-class UnknownTo(Refused):
+class UnsupportedParameter(Refused):
     """An unknown parameter or modifier, which lenient handling ignores."""
 
 
@@ -135,7 +135,7 @@ def parse(
             if not value:
                 raise _unknown(f"{name} has no value")
             _read(reader, query, name, value)
-        except UnknownTo:
+        except UnsupportedParameter:
             if value and not lenient:
                 raise
             query.ignored.append(name)
@@ -155,7 +155,7 @@ def _require_bounds(given: Sequence[tuple[str, str]]) -> None:
 
 
 def _unknown(detail: str) -> Refused:
-    return UnknownTo("search.unknown_parameter", detail)
+    return UnsupportedParameter("search.unknown_parameter", detail)
 
 
 def _read(reader: _Reader, query: Query, name: str, value: str) -> None:
@@ -208,7 +208,7 @@ class _Reader:
         for target in sorted(parameter.leads_to & ({kind} if kind else set(types()))):
             try:
                 there[target] = self.criterion(target, rest, value, chained=True)
-            except UnknownTo as unknown:
+            except UnsupportedParameter as unknown:
                 refusal = unknown
         if not there:
             raise refusal or _unknown(f"{parameter.name} cannot refer to {kind}")
@@ -222,7 +222,7 @@ class _Reader:
         parameter = parameter_of(source, reference)
         if kind not in parameter.leads_to:
             raise _unknown(f"{reference} of {source} cannot refer to {kind}")
-        return ReferredTo(source, parameter, self.criterion(source, rest, value, chained=True))
+        return ReverseChain(source, parameter, self.criterion(source, rest, value, chained=True))
 
     def _comparison(self, parameter: Parameter, modifier: str, values: Sequence[str]) -> Comparison:
         if parameter.type == "reference" and modifier in parameter.leads_to:
@@ -231,13 +231,15 @@ class _Reader:
             )
         known = _MODIFIERS.get((parameter.type, modifier))
         if known is None:
-            raise UnknownTo(
+            raise UnsupportedParameter(
                 "search.unsupported", f"{parameter.name} does not support the modifier :{modifier[:40]}"
             )
         wanted = tuple(self._wanted(parameter, known.wanted, one) for one in values)
         return Comparison(parameter, wanted, known.aspect, known.negated)
 
-    def _wanted(self, parameter: Parameter, read: Callable[[str], Wanted] | None, value: str) -> Wanted:
+    def _wanted(
+        self, parameter: Parameter, read: Callable[[str], ValuePredicate] | None, value: str
+    ) -> ValuePredicate:
         if read is not None:
             return read(value)
         match parameter.type:
@@ -258,7 +260,7 @@ class _Reader:
             case _:
                 return texts.starting(value)
 
-    def _composite(self, parameter: Parameter, value: str) -> Wanted:
+    def _composite(self, parameter: Parameter, value: str) -> ValuePredicate:
         parts = split(value, "$")
         if len(parts) != len(parameter.components):
             raise bad_value(value, f"must have {len(parameter.components)} parts separated by $")
@@ -266,7 +268,7 @@ class _Reader:
             self._wanted(component, None, part)
             for component, part in zip(parameter.components, parts, strict=True)
         ]
-        return Wanted(
+        return ValuePredicate(
             lambda one: all(
                 any(part.holds(value) for value in values) for part, values in zip(wanted, one, strict=True)
             )
@@ -275,7 +277,7 @@ class _Reader:
 
 @dataclass(frozen=True, slots=True)
 class _Modifier:
-    wanted: Callable[[str], Wanted] | None = None
+    wanted: Callable[[str], ValuePredicate] | None = None
     aspect: str = index.PLAIN
     negated: bool = False
 
@@ -354,7 +356,7 @@ def _including(query: Query, name: str, value: str) -> None:
         found = (parameter_of(kind, parameter),)
     if any(one.type != "reference" for one in found):
         raise bad_value(value, "is not a reference parameter")
-    query.including.append(Including(kind, found, target, reverse, again))
+    query.including.append(IncludeRule(kind, found, target, reverse, again))
 
 
 _SHAPES: Final[Mapping[str, Callable[[Query, str, str], None]]] = {
@@ -374,7 +376,7 @@ def types_of(query: Query) -> set[str]:
     for one in query.criteria:
         if isinstance(one, Chained):
             found.update(one.there)
-        elif isinstance(one, ReferredTo):
+        elif isinstance(one, ReverseChain):
             found.add(one.type)
     return found
 

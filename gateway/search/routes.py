@@ -18,11 +18,11 @@ from aiohttp import hdrs, web
 
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, OpenChart
-from consilium.gateway.core.capability import Served
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ROOT, TYPE, base_of
-from consilium.gateway.rest.authentication import Askers, require_scope, who_asks
-from consilium.gateway.rest.responses import answer
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
+from consilium.gateway.rest.responses import fhir_response
 from consilium.gateway.search.bundles import CURSOR, bundle_of
 from consilium.gateway.search.cursors import Cursors, Place
 from consilium.gateway.search.pages import search
@@ -43,7 +43,7 @@ def _referring(name: str) -> list[str]:
     ]
 
 
-SERVED: Final = Served(
+SERVED: Final = DeclaredCapabilities(
     interactions=dict.fromkeys(types(), ("search-type",)),
     parameters={
         name: [{"name": one.name, "type": one.type} for one in parameters(name).values()] for name in types()
@@ -59,7 +59,7 @@ SERVED: Final = Served(
 
 
 def routes(
-    askers: Askers,
+    askers: TokenResolver,
     charts: Charts,
     *,
     only: str | None = None,
@@ -75,7 +75,7 @@ def routes(
 
 
 class _Searcher:
-    def __init__(self, askers: Askers, charts: Charts) -> None:
+    def __init__(self, askers: TokenResolver, charts: Charts) -> None:
         self._askers = askers
         self._charts = charts
         self._cursors = Cursors(secrets.token_bytes(KEY_BYTES))
@@ -87,7 +87,7 @@ class _Searcher:
         return await self._answer(request, [*request.query.items(), *await _form(request)])
 
     async def _answer(self, request: web.Request, given: Sequence[tuple[str, str]]) -> web.StreamResponse:
-        asker = await who_asks(request, self._askers)
+        asker = await authenticate_request(request, self._askers)
         kind, base, mark = request.match_info["type"], base_of(request), _mark(asker)
         if kind not in definitions.resource_types():
             raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
@@ -108,7 +108,7 @@ class _Searcher:
         )
         cursor = None if page.further is None else self._cursors.write(page.further, mark)
         address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
-        return await answer(request, bundle_of(page, base, address, cursor))
+        return await fhir_response(request, bundle_of(page, base, address, cursor))
 
     def _after(self, kind: str, given: Sequence[tuple[str, str]], mark: bytes) -> Place | None:
         """Return the position in the request's cursor, or None. A cursor cannot be combined with search parameters."""
@@ -123,7 +123,9 @@ class _Searcher:
             )
         return place
 
-    async def _charts_for(self, asker: Asker, query: Query, patient: str | None) -> Sequence[OpenChart]:
+    async def _charts_for(
+        self, asker: FhirRequester, query: Query, patient: str | None
+    ) -> Sequence[OpenChart]:
         named = patients_of(query) if patient is None else [bytes.fromhex(patient)]
         if not named and asker.patient is not None:
             named = [asker.patient]
@@ -156,7 +158,7 @@ async def _form(request: web.Request) -> list[tuple[str, str]]:
     return parse_qsl(raw.decode(charset, "replace").strip(), keep_blank_values=True, encoding=charset)
 
 
-def _mark(asker: Asker) -> bytes:
+def _mark(asker: FhirRequester) -> bytes:
     """Return the bytes that bind a cursor to its requester."""
     identity, purpose, application = asker.whose
     return b"\0".join((identity, purpose.encode(), application or b""))

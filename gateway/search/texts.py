@@ -9,7 +9,7 @@ import unicodedata
 from collections.abc import Iterator
 from typing import Any, Final
 
-from consilium.gateway.search.wanting import Wanted, equal_to, plain
+from consilium.gateway.search.predicates import ValuePredicate, equal_to, plain
 
 _PARTS: Final = {
     "HumanName": ("text", "family", "given", "prefix", "suffix"),
@@ -49,30 +49,30 @@ def folded(text: str) -> str:
     return " ".join("".join(one for one in apart if not unicodedata.combining(one)).split())
 
 
-def starting(text: str) -> Wanted:
+def starting(text: str) -> ValuePredicate:
     """Match normalised strings that start with this text."""
     start = folded(plain(text))
-    return Wanted(lambda one: one.startswith(start))
+    return ValuePredicate(lambda one: one.startswith(start))
 
 
-def containing(text: str) -> Wanted:
+def containing(text: str) -> ValuePredicate:
     """Match normalised strings that contain this text."""
     part = folded(plain(text))
-    return Wanted(lambda one: part in one)
+    return ValuePredicate(lambda one: part in one)
 
 
-def exactly(text: str) -> Wanted:
+def exactly(text: str) -> ValuePredicate:
     """Match strings that equal this text exactly."""
     return equal_to(plain(text))
 
 
-def below(text: str) -> Wanted:
+def below(text: str) -> ValuePredicate:
     """Match this URI and the URIs below it (`:below`)."""
     start = plain(text)
-    return Wanted(lambda one: one == start or one.startswith(start.rstrip("/") + "/"))
+    return ValuePredicate(lambda one: one == start or one.startswith(start.rstrip("/") + "/"))
 
 
-def above(text: str) -> Wanted:
+def above(text: str) -> ValuePredicate:
     """Match this URI and its ancestors (`:above`)."""
     whole = plain(text)
-    return Wanted(lambda one: whole == one or whole.startswith(one.rstrip("/") + "/"))
+    return ValuePredicate(lambda one: whole == one or whole.startswith(one.rstrip("/") + "/"))

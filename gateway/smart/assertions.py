@@ -16,9 +16,9 @@ from joserfc import jwt
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
-from consilium.gateway.smart.clients import KEY_METHOD, KnownClient
-from consilium.gateway.smart.oauth import Place, Request
-from consilium.gateway.smart.sentences import plain
+from consilium.gateway.smart.clients import KEY_METHOD, AuthlibClient
+from consilium.gateway.smart.error_descriptions import plain
+from consilium.gateway.smart.oauth import EndpointUrls, Request
 from consilium.gateway.smart.store import Store
 from consilium.runtime.clock import wall_s
 
@@ -33,23 +33,23 @@ class Assertion(JWTBearerClientAssertion):
 
     CLIENT_AUTH_METHOD = KEY_METHOD
 
-    def __init__(self, place: Place, store: Store) -> None:
+    def __init__(self, place: EndpointUrls, store: Store) -> None:
         super().__init__(leeway=LEEWAY_S)
         self._place = place
         self._store = store
 
     def __call__(
-        self, query_client: Callable[[str], KnownClient | None], request: Request
-    ) -> KnownClient | None:
+        self, query_client: Callable[[str], AuthlibClient | None], request: Request
+    ) -> AuthlibClient | None:
         """Return the client that signed the request's assertion. Raises InvalidClientError."""
         self._keys = request.keys
         try:
-            found: KnownClient | None = super().__call__(query_client, request)
+            found: AuthlibClient | None = super().__call__(query_client, request)
         except JoseError as error:
             raise InvalidClientError(plain(error.description or str(error))) from None
         return found
 
-    def resolve_client_public_key(self, client: KnownClient) -> KeySet:
+    def resolve_client_public_key(self, client: AuthlibClient) -> KeySet:
         """Return the client's keys, which were fetched before Authlib was called."""
         if self._keys is None:
             raise InvalidClientError("The application is registered without a key.")

@@ -21,7 +21,7 @@ from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.gateway.core.requester import TREATMENT
 from consilium.gateway.smart import scopes
-from consilium.gateway.smart.sentences import plain
+from consilium.gateway.smart.error_descriptions import plain
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import alone, read_bounded, write_atomically
 from consilium.runtime.net.listener import is_loopback
@@ -121,7 +121,7 @@ class Clients:
 
     def add(self, client: Client) -> None:
         """Register an application. Raises Refused `smart.bad_client`, `smart.client_exists`."""
-        require_sound(client)
+        validate_client(client)
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with alone(self.path.parent):
             known = self._load()
@@ -179,7 +179,7 @@ def _origin(address: str) -> str:
     return f"{parts.scheme}://{parts.netloc}"
 
 
-def require_sound(client: Client) -> None:
+def validate_client(client: Client) -> None:
     """Validate a registration. Raises Refused `smart.bad_client`, `consent.unknown_purpose`."""
     try:
         msgspec.convert(msgspec.to_builtins(client), Client)  # msgspec checks constraints only on decoding.
@@ -227,7 +227,7 @@ def _bad(why: str) -> Refused:
     return Refused("smart.bad_client", why)
 
 
-class KnownClient(ClientMixin):
+class AuthlibClient(ClientMixin):
     """Adapts a `Client` to Authlib's client interface."""
 
     def __init__(self, client: Client) -> None:

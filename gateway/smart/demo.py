@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from consilium.gateway.smart.oauth import Place
-from consilium.gateway.smart.provider import Attempt, Left, Who
+from consilium.gateway.smart.oauth import EndpointUrls
+from consilium.gateway.smart.provider import Attempt, AuthenticatedUser, LogoutEvent
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import is_loopback
 
@@ -23,7 +23,7 @@ PATH: Final = "demo"
 class DemoLogin:
     """Implements `provider.Provider`. `host` is what the endpoint listens on. Raises Refused `smart.demo_is_local`."""
 
-    def __init__(self, place: Place, host: str) -> None:
+    def __init__(self, place: EndpointUrls, host: str) -> None:
         public = urlsplit(place.fhir).hostname or ""
         for one in (host, public):
             if not is_loopback(one):
@@ -34,19 +34,19 @@ class DemoLogin:
         """Return the URL of the demo login page."""
         return f"{self._place.issuer}/{PATH}?state={attempt.state}"
 
-    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
+    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> AuthenticatedUser:
         """Return the user who was selected on the page."""
         subject = returned.get("subject", "")
         if not subject:
             raise Refused("smart.login_failed", "no user was selected")
-        return Who(subject, subject)
+        return AuthenticatedUser(subject, subject)
 
-    async def left(self, token: str) -> Left:
+    async def left(self, token: str) -> LogoutEvent:
         """Raise Refused `smart.login_failed`, because the demo has no back-channel logout."""
         raise Refused("smart.login_failed", "the demo login does not support back-channel logout")
 
 
-def require_here(request: web.Request) -> None:
+def require_loopback_request(request: web.Request) -> None:
     """Raise Refused `smart.demo_is_local` unless both the client's address and the Host header are loopback."""
     named = urlsplit(f"//{request.host}").hostname or ""
     for one in (request.remote or "", named):

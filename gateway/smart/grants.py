@@ -16,8 +16,8 @@ from authlib.oidc.core.grants import OpenIDCode
 from joserfc.jwk import RSAKey
 
 from consilium.gateway.smart import scopes
-from consilium.gateway.smart.clients import KEY_METHOD, PUBLIC_METHOD, KnownClient
-from consilium.gateway.smart.oauth import Code, KnownToken, Login, Place, Request
+from consilium.gateway.smart.clients import KEY_METHOD, PUBLIC_METHOD, AuthlibClient
+from consilium.gateway.smart.oauth import AuthlibToken, Code, EndpointUrls, Login, Request
 from consilium.gateway.smart.store import REFRESH
 from consilium.runtime.clock import wall_s
 
@@ -55,7 +55,7 @@ class CodeGrant(AuthorizationCodeGrant):
             self.server.clock_ms() + CODE_S * 1_000,
         )
 
-    def query_authorization_code(self, code: str, client: KnownClient) -> Code | None:
+    def query_authorization_code(self, code: str, client: AuthlibClient) -> Code | None:
         """Return a code on its first use only. Reuse indicates theft, so it revokes the tokens issued for the code."""
         found: Code | None = self.server.codes.find(code)
         if found is None:
@@ -78,20 +78,20 @@ class RefreshGrant(RefreshTokenGrant):
     TOKEN_ENDPOINT_AUTH_METHODS: Final = METHODS
     INCLUDE_NEW_REFRESH_TOKEN: Final = True
 
-    def authenticate_refresh_token(self, refresh_token: str) -> KnownToken | None:
+    def authenticate_refresh_token(self, refresh_token: str) -> AuthlibToken | None:
         found = self.server.store.token(refresh_token)
         if found is None or found.kind != REFRESH:
             return None
         if found.used:
             self.server.store.end(found.grant)
             return None
-        return KnownToken(found)
+        return AuthlibToken(found)
 
-    def authenticate_user(self, refresh_token: KnownToken) -> Login:
+    def authenticate_user(self, refresh_token: AuthlibToken) -> Login:
         grant = refresh_token.token.grant
         return Login(grant.subject, grant.practitioner, grant.until_ms, 0, grant.patient)
 
-    def revoke_old_credential(self, refresh_token: KnownToken) -> None:
+    def revoke_old_credential(self, refresh_token: AuthlibToken) -> None:
         """Do nothing. `save_token` has already marked the old token as used."""
 
 
@@ -102,7 +102,7 @@ class ServiceGrant(ClientCredentialsGrant):
 class IdToken(OpenIDCode):
     """Issues ID tokens to applications that request `openid`."""
 
-    def __init__(self, place: Place, signing: RSAKey) -> None:
+    def __init__(self, place: EndpointUrls, signing: RSAKey) -> None:
         super().__init__()
         self._place = place
         self._signing = signing
@@ -111,13 +111,13 @@ class IdToken(OpenIDCode):
         """Return False. Each nonce belongs to a single-use code."""
         return False
 
-    def get_client_algorithm(self, client: KnownClient) -> str:
+    def get_client_algorithm(self, client: AuthlibClient) -> str:
         return ID_TOKEN_ALGORITHM
 
-    def get_encode_header(self, client: KnownClient) -> dict[str, str]:
+    def get_encode_header(self, client: AuthlibClient) -> dict[str, str]:
         return {"alg": ID_TOKEN_ALGORITHM, "kid": self._signing.kid or ""}
 
-    def resolve_client_private_key(self, client: KnownClient) -> RSAKey:
+    def resolve_client_private_key(self, client: AuthlibClient) -> RSAKey:
         return self._signing
 
     def get_compatible_claims(self, request: Request) -> dict[str, Any]:

@@ -23,14 +23,14 @@ from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import AccessDeniedError, InvalidRequestError
 
 from consilium.gateway.smart import scopes
+from consilium.gateway.smart.error_descriptions import plain
+from consilium.gateway.smart.expiring_map import ExpiringMap
 from consilium.gateway.smart.oauth import Answer, Login, Request
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.provider import LOGOUT, Attempt, Provider
-from consilium.gateway.smart.sentences import plain
 from consilium.gateway.smart.server import Server
-from consilium.gateway.smart.shifts import Shifts
+from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.staff import Staff
-from consilium.gateway.smart.words import Words
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import is_loopback
 
@@ -44,7 +44,7 @@ _FORBIDDEN: Final = set('"\\')
 
 
 @dataclass(frozen=True, slots=True)
-class WhichPatient:
+class PatientPrompt:
     """A patient selection prompt. `choice` is the token that identifies the pending login."""
 
     application: str
@@ -72,7 +72,7 @@ class Logins:
         server: Server,
         provider: Provider,
         staff: Staff,
-        shifts: Shifts,
+        shifts: SessionKeyManager,
         patients: Patients,
     ) -> None:
         self._server = server
@@ -80,7 +80,7 @@ class Logins:
         self._staff = staff
         self._shifts = shifts
         self._patients = patients
-        self._pending = Words[_Pending]("logins", PENDING_MAX, server.clock_ms)
+        self._pending = ExpiringMap[_Pending]("logins", PENDING_MAX, server.clock_ms)
 
     async def begin(self, data: dict[str, str], browser: str) -> Answer:
         """Start a login and return the redirect.
@@ -102,7 +102,7 @@ class Logins:
             return self._denied(request, refusal)
         return Answer(302, "", (("Location", address),))
 
-    async def returned(self, data: Mapping[str, str], browser: str) -> Answer | WhichPatient:
+    async def returned(self, data: Mapping[str, str], browser: str) -> Answer | PatientPrompt:
         """Handle the identity provider's callback. Return a redirect or a patient prompt. Raises OAuth2Error."""
         pending = self._take(data.get("state", ""), browser)
         try:
@@ -125,7 +125,7 @@ class Logins:
             return self._done(pending, login)
         return self._ask(replace(pending, login=login))
 
-    async def chosen(self, data: Mapping[str, str], browser: str) -> Answer | WhichPatient:
+    async def chosen(self, data: Mapping[str, str], browser: str) -> Answer | PatientPrompt:
         """Handle the patient selection. Return the redirect with a code, or prompt again. Raises OAuth2Error."""
         pending = self._take(data.get("choice", ""), browser)
         if pending.login is None:
@@ -189,10 +189,10 @@ class Logins:
         answer: Answer = self._server.handle_error_response(request, told)
         return answer
 
-    def _ask(self, pending: _Pending, wrong: str = "") -> WhichPatient:
+    def _ask(self, pending: _Pending, wrong: str = "") -> PatientPrompt:
         choice = secrets.token_urlsafe(BROWSER_BYTES)
         self._pending.add(choice, pending, pending.until_ms)
-        return WhichPatient(pending.request.client.client.name, choice, wrong)
+        return PatientPrompt(pending.request.client.client.name, choice, wrong)
 
     def _done(self, pending: _Pending, login: Login) -> Answer:
         answer: Answer = self._server.create_authorization_response(

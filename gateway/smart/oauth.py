@@ -9,7 +9,7 @@ from typing import Any
 from authlib.oauth2.rfc6749.requests import BasicOAuth2Payload, OAuth2Request
 from joserfc.jwk import KeySet
 
-from consilium.gateway.smart.clients import KnownClient
+from consilium.gateway.smart.clients import AuthlibClient
 from consilium.gateway.smart.store import Grant, Token
 
 
@@ -80,12 +80,12 @@ class Code:
 
 
 @dataclass(frozen=True, slots=True)
-class KnownToken:
+class AuthlibToken:
     """Adapts a stored token to Authlib's token interface."""
 
     token: Token
 
-    def check_client(self, client: KnownClient) -> bool:
+    def check_client(self, client: AuthlibClient) -> bool:
         """Return whether the token was issued to this client."""
         return self.token.grant.client == client.client_id
 
@@ -132,7 +132,7 @@ class Request(OAuth2Request):
 
 
 @dataclass(frozen=True)
-class Place:
+class EndpointUrls:
     """The endpoint's FHIR base URL and the OAuth URLs derived from it."""
 
     fhir: str

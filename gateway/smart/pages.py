@@ -60,7 +60,7 @@ def failed(sentence: str, remedy: str = "", status: int = 400) -> web.Response:
     return page("You could not be logged in", told, status)
 
 
-def which_patient(application: str, choice: str, wrong: str = "") -> web.Response:
+def patient_selection_page(application: str, choice: str, wrong: str = "") -> web.Response:
     """Return the patient selection page."""
     told = f'<p class="wrong" role="alert">{escape(wrong)}</p>' if wrong else ""
     return page(
@@ -74,7 +74,7 @@ def which_patient(application: str, choice: str, wrong: str = "") -> web.Respons
     )
 
 
-def who_are_you(state: str, people: Iterable[tuple[str, str]]) -> web.Response:
+def demo_login_page(state: str, people: Iterable[tuple[str, str]]) -> web.Response:
     """Return the passwordless demo login page."""
     known = "".join(f'<option value="{escape(subject)}">{escape(name)}</option>' for subject, name in people)
     return page(

@@ -38,7 +38,7 @@ LOGOUT_S: Final = 300
 """The maximum age of a logout token."""
 
 
-class Who(NamedTuple):
+class AuthenticatedUser(NamedTuple):
     """An authenticated user. `login` and `browser` are the provider's `sub` and `sid`, used to match a logout."""
 
     subject: str
@@ -47,7 +47,7 @@ class Who(NamedTuple):
     browser: str = ""
 
 
-class Left(NamedTuple):
+class LogoutEvent(NamedTuple):
     """A back-channel logout. `login` (`sub`) or `browser` (`sid`) may be empty. `word` is the single-use `jti`."""
 
     login: str
@@ -72,11 +72,11 @@ class Provider(Protocol):
         """Return the login URL to redirect the browser to."""
         ...
 
-    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
+    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> AuthenticatedUser:
         """Return the user identified by the callback's parameters."""
         ...
 
-    async def left(self, token: str) -> Left:
+    async def left(self, token: str) -> LogoutEvent:
         """Validate a logout token and return its contents."""
         ...
 
@@ -119,7 +119,7 @@ class OpenIdProvider:
             )
         )
 
-    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
+    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> AuthenticatedUser:
         """Exchange the code, validate the ID token, and return the user."""
         if "code" not in returned:
             told = returned.get("error_description") or returned.get("error") or "it sent no code"
@@ -130,9 +130,9 @@ class OpenIdProvider:
         if not isinstance(subject, str) or not subject:
             raise Refused("smart.login_failed", f"the id token has no claim {self._claim}")
         name = claims.get("name")
-        return Who(subject, _text(name), _text(claims.get("sub")), _text(claims.get("sid")))
+        return AuthenticatedUser(subject, _text(name), _text(claims.get("sub")), _text(claims.get("sid")))
 
-    async def left(self, token: str) -> Left:
+    async def left(self, token: str) -> LogoutEvent:
         """Validate a back-channel logout token and return its contents."""
         claims = (await self._signed(token)).claims
         rules = JWTClaimsRegistry(
@@ -147,7 +147,7 @@ class OpenIdProvider:
         except (JoseError, ValueError, TypeError) as error:
             raise Refused("smart.login_failed", f"the logout token is invalid: {error}") from None
         events = claims.get("events")
-        found = Left(
+        found = LogoutEvent(
             _text(claims.get("sub")),
             _text(claims.get("sid")),
             _text(claims["jti"]),

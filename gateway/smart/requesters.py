@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from consilium.gateway.core.requester import TREATMENT, Asker
+from consilium.gateway.core.requester import TREATMENT, FhirRequester
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import Clients
-from consilium.gateway.smart.shifts import Shifts
+from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.store import ACCESS, Store, Token
 from consilium.ledger.errors import Refused
 
@@ -13,7 +13,9 @@ from consilium.ledger.errors import Refused
 class TokenAskers:
     """Implements `Askers` for SMART tokens. `only` restricts it to one client, for staff routes that have no scope."""
 
-    def __init__(self, clients: Clients, store: Store, shifts: Shifts, only: str | None = None) -> None:
+    def __init__(
+        self, clients: Clients, store: Store, shifts: SessionKeyManager, only: str | None = None
+    ) -> None:
         self._clients = clients
         self._store = store
         self._shifts = shifts
@@ -28,14 +30,14 @@ class TokenAskers:
             raise Refused("gateway.out_of_scope", f"only {self._only} may use this route")
         return known
 
-    async def asker(self, token: str) -> Asker:
+    async def asker(self, token: str) -> FhirRequester:
         """Return the requester for a token. Raises as `known`, or as `Shifts.begin` if a new session key is needed."""
         known = self.known(token)
         grant, client = known.grant, self._clients.find(known.grant.client)
         if client is None:
             raise Refused("gateway.unauthorised", f"the application {grant.client} is no longer registered")
         granted = scopes.read(known.scope)
-        return Asker(
+        return FhirRequester(
             session=await self._shifts.session(grant.practitioner),
             purpose=granted.purpose or TREATMENT,
             scopes=granted,

@@ -51,7 +51,7 @@ class BadScope(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Right:
+class ResourceScope:
     """A resource scope: its context (`patient`, `user` or `system`), resource type and `cruds` letters."""
 
     whose: str
@@ -63,11 +63,11 @@ class Right:
 
 
 @dataclass(frozen=True, slots=True)
-class Granted:
+class ScopeSet:
     """A parsed set of scopes, which implements `Scopes`. `plain` holds those that name no resource."""
 
     plain: tuple[str, ...] = ()
-    rights: tuple[Right, ...] = ()
+    rights: tuple[ResourceScope, ...] = ()
     purpose: str | None = None
 
     def may(self, interaction: str, resource_type: str) -> bool:
@@ -80,22 +80,22 @@ class Granted:
         """Return whether any resource scope has this context: `patient`, `user` or `system`."""
         return any(one.whose == whose for one in self.rights)
 
-    def asked_by(self, *, is_service: bool) -> Granted:
+    def asked_by(self, *, is_service: bool) -> ScopeSet:
         """Return only the scopes that apply to a backend service, or only those that apply to a user."""
         rights = tuple(one for one in self.rights if (one.whose == SYSTEM) is is_service)
-        return Granted(() if is_service else self.plain, rights, self.purpose)
+        return ScopeSet(() if is_service else self.plain, rights, self.purpose)
 
     def __str__(self) -> str:
         purpose = [] if self.purpose is None else [f"{PURPOSE}{self.purpose}"]
         return " ".join([*self.plain, *map(str, self.rights), *purpose])
 
 
-def read(text: str) -> Granted:
+def read(text: str) -> ScopeSet:
     """Parse a scope string, ignoring unknown non-resource scopes. Raises BadScope."""
     if len(text) > SCOPE_CHARS_MAX or len(words := text.split()) > WORDS_MAX:
         raise BadScope(f"The limit is {WORDS_MAX} scopes and {SCOPE_CHARS_MAX} characters.")
     plain: dict[str, None] = {}
-    rights: dict[Right, None] = {}
+    rights: dict[ResourceScope, None] = {}
     purpose: str | None = None
     for word in words:
         if word == OFFLINE:
@@ -109,10 +109,10 @@ def read(text: str) -> Granted:
             purpose = _purpose(word)
         elif "/" in word and word.partition("/")[0] in (PATIENT, USER, SYSTEM):
             rights[_right(word)] = None
-    return Granted(tuple(plain), tuple(rights), purpose)
+    return ScopeSet(tuple(plain), tuple(rights), purpose)
 
 
-def grant(asked: Granted, allowed: Granted, purposes: Iterable[str] = (TREATMENT,)) -> Granted:
+def grant(asked: ScopeSet, allowed: ScopeSet, purposes: Iterable[str] = (TREATMENT,)) -> ScopeSet:
     """Narrow the requested scopes to the allowed ones. The first of `purposes` is the default. Raises BadScope."""
     usual, *others = purposes
     purpose = asked.purpose or usual
@@ -126,10 +126,10 @@ def grant(asked: Granted, allowed: Granted, purposes: Iterable[str] = (TREATMENT
         for right in _common(one, given)
     }
     plain = tuple(one for one in asked.plain if one in allowed.plain)
-    return Granted(plain, tuple(one for one in rights if not _is_covered(one, rights)), purpose)
+    return ScopeSet(plain, tuple(one for one in rights if not _is_covered(one, rights)), purpose)
 
 
-def _is_covered(right: Right, rights: Iterable[Right]) -> bool:
+def _is_covered(right: ResourceScope, rights: Iterable[ResourceScope]) -> bool:
     """Return whether another scope on the same resources is strictly broader."""
     return any(
         (one.whose, one.type) == (right.whose, right.type) and set(right.letters) < set(one.letters)
@@ -137,7 +137,7 @@ def _is_covered(right: Right, rights: Iterable[Right]) -> bool:
     )
 
 
-def _common(one: Right, other: Right) -> list[Right]:
+def _common(one: ResourceScope, other: ResourceScope) -> list[ResourceScope]:
     """Return the intersection of two scopes, limited to supported interactions."""
     if ALL not in (one.type, other.type) and one.type != other.type:
         return []
@@ -150,10 +150,10 @@ def _common(one: Right, other: Right) -> list[Right]:
             (name, "".join(one for one in more if one not in RECORDS)) for name, more in special.items()
         ]
     cut = [(name, "".join(letter for letter in letters if letter in served)) for name, served in found]
-    return [Right(one.whose, name, kept) for name, kept in cut if kept]
+    return [ResourceScope(one.whose, name, kept) for name, kept in cut if kept]
 
 
-def _right(word: str) -> Right:
+def _right(word: str) -> ResourceScope:
     found = _RESOURCE.fullmatch(word)
     if found is None:
         raise BadScope(f"{word}: expected a scope such as patient/Observation.rs")
@@ -165,7 +165,7 @@ def _right(word: str) -> Right:
         raise BadScope(
             f"{word}: the restriction {restriction} is not supported. Request {whose}/{kind}.{letters}"
         )
-    return Right(whose, kind, letters)
+    return ResourceScope(whose, kind, letters)
 
 
 def _purpose(word: str) -> str:

@@ -18,14 +18,14 @@ from joserfc.jwk import RSAKey
 
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.assertions import Assertion
-from consilium.gateway.smart.clients import KEY_METHOD, Clients, KnownClient
+from consilium.gateway.smart.clients import KEY_METHOD, AuthlibClient, Clients
+from consilium.gateway.smart.error_descriptions import sentence_of
+from consilium.gateway.smart.expiring_map import ExpiringMap
 from consilium.gateway.smart.grants import ACCESS_S, CodeGrant, IdToken, Pkce, RefreshGrant, ServiceGrant
 from consilium.gateway.smart.launches import LAUNCHES_MAX, Launch, LaunchEndpoint
-from consilium.gateway.smart.oauth import Answer, Code, Login, Place, Request
-from consilium.gateway.smart.sentences import sentence_of
+from consilium.gateway.smart.oauth import Answer, Code, EndpointUrls, Login, Request
 from consilium.gateway.smart.store import ACCESS, REFRESH, Grant, Store, new_grant_id
 from consilium.gateway.smart.token_endpoints import Introspection, Revocation
-from consilium.gateway.smart.words import Words
 
 SERVICE_ACCESS_S: Final = 300
 """The token lifetime that SMART recommends for unattended backend services."""
@@ -37,15 +37,20 @@ class Server(AuthorizationServer):
     """The OAuth authorisation server. `signing` is the key for ID tokens."""
 
     def __init__(
-        self, place: Place, clients: Clients, store: Store, signing: RSAKey, clock_ms: Callable[[], int]
+        self,
+        place: EndpointUrls,
+        clients: Clients,
+        store: Store,
+        signing: RSAKey,
+        clock_ms: Callable[[], int],
     ) -> None:
         super().__init__()
         self.place: Final = place
         self.store: Final = store
         self.signing: Final = signing
         self.clock_ms: Final = clock_ms
-        self.codes: Final = Words[Code]("codes", CODES_MAX, clock_ms)
-        self.launches: Final = Words[Launch]("launches", LAUNCHES_MAX, clock_ms)
+        self.codes: Final = ExpiringMap[Code]("codes", CODES_MAX, clock_ms)
+        self.launches: Final = ExpiringMap[Launch]("launches", LAUNCHES_MAX, clock_ms)
         self._clients = clients
         self.register_client_auth_method(KEY_METHOD, Assertion(place, store))
         self.register_grant(CodeGrant, [Pkce(), IdToken(place, signing)])
@@ -55,10 +60,10 @@ class Server(AuthorizationServer):
         self.register_endpoint(Revocation)
         self.register_endpoint(LaunchEndpoint)
 
-    def query_client(self, client_id: str) -> KnownClient | None:
+    def query_client(self, client_id: str) -> AuthlibClient | None:
         """Return a registered client, or None."""
         found = self._clients.find(client_id)
-        return None if found is None else KnownClient(found)
+        return None if found is None else AuthlibClient(found)
 
     def validate_requested_scope(self, scope: str | None) -> None:
         """Do nothing. `KnownClient.get_allowed_scope` validates the scope and gives a better message."""
@@ -66,7 +71,7 @@ class Server(AuthorizationServer):
     def generate_token(
         self,
         grant_type: str,
-        client: KnownClient,
+        client: AuthlibClient,
         user: Login | None = None,
         scope: str | None = None,
         expires_in: int | None = None,

@@ -109,7 +109,7 @@ def digest(token: str) -> bytes:
     return hashlib.sha256(token.encode("utf-8", "surrogatepass")).digest()
 
 
-class _Known:
+class _TokenCache:
     """The in-memory copy of the stored grants and tokens."""
 
     def __init__(self) -> None:
@@ -138,8 +138,8 @@ class Store:
         self._path = folder / STORE_FILE
         self._clock_ms = clock_ms
         self._turn = threading.RLock()
-        self._known = _Known()
-        with self._told():
+        self._known = _TokenCache()
+        with self._mapped_errors():
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._path.touch(SECRET_MODE)
             self._disk = sqlite3.connect(self._path, timeout=LOCK_TIMEOUT_S, check_same_thread=False)
@@ -292,7 +292,7 @@ class Store:
     def sweep(self) -> set[bytes]:
         """Delete expired rows and load other processes' changes. Return the practitioners whose grants ended."""
         now_ms = self._clock_ms()
-        self._learn()
+        self._reload()
         with self._changing() as disk:
             for table in ("shift", "seen"):
                 disk.execute(f"DELETE FROM {table} WHERE until_ms <= ?", (now_ms,))
@@ -310,12 +310,12 @@ class Store:
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    def _learn(self) -> None:
+    def _reload(self) -> None:
         with self._changing() as disk:
             (version,) = disk.execute("PRAGMA data_version").fetchone()
             if version == self._version:
                 return
-            known = _Known()
+            known = _TokenCache()
             for row in disk.execute(
                 "SELECT id, client, practitioner, scope, patient, until_ms, subject, name, login, browser FROM granted"
             ):
@@ -344,11 +344,11 @@ class Store:
 
     @contextmanager
     def _changing(self) -> Iterator[sqlite3.Connection]:
-        with self._turn, self._told(), self._disk:
+        with self._turn, self._mapped_errors(), self._disk:
             yield self._disk
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _mapped_errors(self) -> Iterator[None]:
         try:
             yield
         except (OSError, sqlite3.Error) as error:

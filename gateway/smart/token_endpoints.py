@@ -8,24 +8,24 @@ from authlib.oauth2.rfc7009 import RevocationEndpoint
 from authlib.oauth2.rfc7662 import IntrospectionEndpoint
 
 from consilium.gateway.smart import scopes
-from consilium.gateway.smart.clients import KnownClient
+from consilium.gateway.smart.clients import AuthlibClient
 from consilium.gateway.smart.grants import METHODS
-from consilium.gateway.smart.oauth import KnownToken, Request
+from consilium.gateway.smart.oauth import AuthlibToken, Request
 from consilium.gateway.smart.store import ACCESS
 
 
 class Introspection(IntrospectionEndpoint):
     CLIENT_AUTH_METHODS: Final = METHODS
 
-    def query_token(self, token_string: str, token_type_hint: str | None) -> KnownToken | None:
+    def query_token(self, token_string: str, token_type_hint: str | None) -> AuthlibToken | None:
         found = self.server.store.token(token_string)
-        return None if found is None else KnownToken(found)
+        return None if found is None else AuthlibToken(found)
 
-    def check_permission(self, token: KnownToken, client: KnownClient, request: Request) -> bool:
+    def check_permission(self, token: AuthlibToken, client: AuthlibClient, request: Request) -> bool:
         """Allow a client to introspect its own tokens, or any token if it is registered for that."""
         return client.client.checks or token.check_client(client)
 
-    def introspect_token(self, token: KnownToken) -> dict[str, Any]:
+    def introspect_token(self, token: AuthlibToken) -> dict[str, Any]:
         known, grant = token.token, token.token.grant
         told: dict[str, Any] = {
             "active": True,
@@ -47,11 +47,11 @@ class Introspection(IntrospectionEndpoint):
 class Revocation(RevocationEndpoint):
     CLIENT_AUTH_METHODS: Final = METHODS
 
-    def query_token(self, token_string: str, token_type_hint: str | None) -> KnownToken | None:
+    def query_token(self, token_string: str, token_type_hint: str | None) -> AuthlibToken | None:
         found = self.server.store.token(token_string)
-        return None if found is None else KnownToken(found)
+        return None if found is None else AuthlibToken(found)
 
-    def revoke_token(self, token: KnownToken, request: Request) -> None:
+    def revoke_token(self, token: AuthlibToken, request: Request) -> None:
         """Revoke an access token alone, or a refresh token together with its whole grant."""
         if token.token.kind == ACCESS:
             self.server.store.end_token(token.token)

@@ -22,23 +22,23 @@ from joserfc.jwk import RSAKey
 
 from consilium.client.session import Session
 from consilium.gateway.bulk.wiring import Hospital
-from consilium.gateway.core.capability import Served
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.smart.browser_sessions import BrowserSessions
 from consilium.gateway.smart.clients import PORTAL, Clients, Origins
 from consilium.gateway.smart.demo import DemoLogin
 from consilium.gateway.smart.keysets import Fetcher
 from consilium.gateway.smart.logins import Logins
-from consilium.gateway.smart.oauth import Place
+from consilium.gateway.smart.oauth import EndpointUrls
 from consilium.gateway.smart.patients import Patients
-from consilium.gateway.smart.provider import Attempt, Left, OpenIdProvider, Provider, Who
+from consilium.gateway.smart.provider import Attempt, AuthenticatedUser, LogoutEvent, OpenIdProvider, Provider
 from consilium.gateway.smart.requesters import TokenAskers
-from consilium.gateway.smart.routes import applications, describing, people, screens as at_screens
-from consilium.gateway.smart.screens import Screens
+from consilium.gateway.smart.routes import applications, discovery, people, screens as at_screens
 from consilium.gateway.smart.server import Server
+from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.settings import LoginSettings
-from consilium.gateway.smart.shifts import Shifts
 from consilium.gateway.smart.staff import Named, Staff
-from consilium.gateway.smart.standing import Standing
 from consilium.gateway.smart.store import Store
+from consilium.gateway.smart.subscriber_access import Standing
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import create_secret, read_secret
 
@@ -61,7 +61,7 @@ class Smart:
     at_portal: TokenAskers
     staff: Staff
     routes: list[web.RouteDef]
-    served: Served
+    served: DeclaredCapabilities
     origins: Origins
     sweeping: asyncio.Task[None]
     standing: Standing
@@ -84,15 +84,15 @@ async def opened(
     passed to `Staff`. Raises Refused `smart.*`, `config.*`.
     """
     folder = hospital.folder
-    place = Place(fhir.rstrip("/"))
+    place = EndpointUrls(fhir.rstrip("/"))
     clients = Clients(folder, pages)
     store = await asyncio.to_thread(Store, folder, lambda: institution.clock_ms)
     try:
         signing = await asyncio.to_thread(_signing_key, folder / SIGNING_FILE)
         server = Server(place, clients, store, signing, lambda: institution.clock_ms)
-        shifts = Shifts(institution, store)
+        shifts = SessionKeyManager(institution, store)
         at_portal = TokenAskers(clients, store, shifts, PORTAL)
-        screens = await asyncio.to_thread(Screens, institution, store, folder)
+        screens = await asyncio.to_thread(BrowserSessions, institution, store, folder)
 
         async with aiohttp.ClientSession() as http:
             fetcher = Fetcher(http)
@@ -108,12 +108,12 @@ async def opened(
                     at_portal=at_portal,
                     staff=staff,
                     routes=[
-                        *describing.routes(server),
+                        *discovery.routes(server),
                         *people.routes(server, logins, is_demo=settings.demo),
                         *tokens.routes(),
                         *at_screens.routes(at_portal, screens),
                     ],
-                    served=describing.served(place.issuer),
+                    served=discovery.served(place.issuer),
                     origins=Origins(clients),
                     sweeping=sweeping,
                     standing=Standing(clients, store, shifts),
@@ -125,24 +125,24 @@ async def opened(
         store.close()
 
 
-class _Nobody:
+class _NoProvider:
     """A `Provider` that raises `smart.no_login`, used if no identity provider is configured."""
 
     async def address(self, attempt: Attempt) -> str:
         raise Refused("smart.no_login")
 
-    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
+    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> AuthenticatedUser:
         raise Refused("smart.no_login")
 
-    async def left(self, token: str) -> Left:
+    async def left(self, token: str) -> LogoutEvent:
         raise Refused("smart.no_login")
 
 
-def _provider(settings: LoginSettings, fetcher: Fetcher, place: Place, host: str) -> Provider:
+def _provider(settings: LoginSettings, fetcher: Fetcher, place: EndpointUrls, host: str) -> Provider:
     if settings.demo:
         return DemoLogin(place, host)
     if not settings.issuer:
-        return _Nobody()
+        return _NoProvider()
     return OpenIdProvider(
         fetcher,
         issuer=settings.issuer,
@@ -164,7 +164,7 @@ def _signing_key(path: Path) -> RSAKey:
         raise Refused("config.malformed_secret", f"{path}: expected an RSA key as a JWK") from None
 
 
-async def _sweep(store: Store, shifts: Shifts, screens: Screens) -> None:
+async def _sweep(store: Store, shifts: SessionKeyManager, screens: BrowserSessions) -> None:
     while True:
         await asyncio.sleep(SWEPT_S)
         try:

@@ -11,22 +11,26 @@ from typing import Final
 
 from aiohttp import web
 
-from consilium.appkit.staff_actions import Act, Desk, Desks
+from consilium.appkit.staff_actions import Act, Desk, StaffActionsByApplication
 from consilium.client.session import Session
-from consilium.gateway.rest.authentication import Askers
-from consilium.gateway.rest.values import answered, read_value
+from consilium.gateway.rest.authentication import TokenResolver
+from consilium.gateway.rest.values import private_json_response, read_value
 from consilium.gateway.staff.routes import ROOT, person
 
 DESK: Final = f"{ROOT}/desk"
 
 
-def routes(askers: Askers, institution: Session, folder: Path, desks: Desks) -> list[web.RouteDef]:
+def routes(
+    askers: TokenResolver, institution: Session, folder: Path, desks: StaffActionsByApplication
+) -> list[web.RouteDef]:
     """Return a route for each staff action. `folder` is the node's folder."""
 
     async def handle(act: Act, request: web.Request) -> web.Response:
         asker = await person(request, askers)
         asked = await read_value(request, act.asked)
-        return answered(await act.perform(Desk(institution, asker.session.identity, folder), asked))
+        return private_json_response(
+            await act.perform(Desk(institution, asker.session.identity, folder), asked)
+        )
 
     return [
         web.post(f"{DESK}/{application}/{name}", partial(handle, act))

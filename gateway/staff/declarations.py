@@ -15,7 +15,7 @@ from msgspec import Meta
 
 from consilium.contracts.access.emergency import Declare
 from consilium.contracts.people.attestation import attestation_digest
-from consilium.gateway.smart.words import Words
+from consilium.gateway.smart.expiring_map import ExpiringMap
 from consilium.ledger import codec
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
@@ -65,7 +65,7 @@ class Declarations:
         self._chain_id = chain_id
         self._institution = institution
         self._clock_ms = clock_ms
-        self._words = Words[Waiting]("declarations", WAITING_MAX, clock_ms)
+        self._words = ExpiringMap[Waiting]("declarations", WAITING_MAX, clock_ms)
 
     def begin(self, sender: bytes, name: str, asked: Asked) -> tuple[str, Waiting]:
         """Store a declaration, and return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""

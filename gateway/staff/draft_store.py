@@ -30,7 +30,7 @@ class Limits(NamedTuple):
     files_max: int
 
 
-class Shelf:
+class DraftStore:
     """A folder of expiring files, encrypted to the institution's `wallet`."""
 
     def __init__(

@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 
 from consilium.client.wallet import Wallet
-from consilium.gateway.staff import handovers, patients, unfinished
-from consilium.gateway.staff.draft_store import Shelf
+from consilium.gateway.staff import draft_texts, handovers, patients
+from consilium.gateway.staff.draft_store import DraftStore
 from consilium.gateway.staff.handovers import Handover
 from consilium.ledger.errors import Refused
 
@@ -24,14 +24,14 @@ def clear_erased(folder: Path, wallet: Wallet, is_erased: Callable[[bytes], bool
     def names_erased(text: str) -> bool:
         return any(is_erased(bytes.fromhex(one)) for one in _ID.findall(text))
 
-    for name, limits in ((patients.FOLDER, patients.LIMITS), (unfinished.FOLDER, unfinished.LIMITS)):
-        shelf = Shelf(folder / name, wallet, limits)
+    for name, limits in ((patients.FOLDER, patients.LIMITS), (draft_texts.FOLDER, draft_texts.LIMITS)):
+        shelf = DraftStore(folder / name, wallet, limits)
         for names in shelf.names():
             # A draft that is not keyed by a patient, such as a handover, may mention patients in its text.
             about = names[-1] if _ID.fullmatch(names[-1]) else _read(shelf, names).decode()
             if names_erased(about):
                 shelf.drop(names)
-    shelf = Shelf(folder / handovers.FOLDER, wallet, handovers.LIMITS)
+    shelf = DraftStore(folder / handovers.FOLDER, wallet, handovers.LIMITS)
     for names in shelf.names():
         if raw := _read(shelf, names):
             handover = msgspec.json.decode(raw, type=Handover)
@@ -42,7 +42,7 @@ def clear_erased(folder: Path, wallet: Wallet, is_erased: Callable[[bytes], bool
                 shelf.put(names, msgspec.json.encode(msgspec.structs.replace(handover, lines=lines)))
 
 
-def _read(shelf: Shelf, names: tuple[str, ...]) -> bytes:
+def _read(shelf: DraftStore, names: tuple[str, ...]) -> bytes:
     """Return a file's contents, or empty bytes if it has expired or cannot be decrypted. Such a file expires later."""
     try:
         return shelf.find(names) or b""

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Meta
 
 from consilium.client.session import new_id
-from consilium.gateway.staff.draft_store import Limits, Shelf
+from consilium.gateway.staff.draft_store import DraftStore, Limits
 from consilium.ledger.errors import Refused
 
 FOLDER: Final = "handovers"
@@ -50,7 +50,7 @@ class Handover(msgspec.Struct, frozen=True):
 class Handovers:
     """The handover store. Calls block on disk I/O."""
 
-    def __init__(self, shelf: Shelf) -> None:
+    def __init__(self, shelf: DraftStore) -> None:
         self._shelf = shelf
 
     def give(self, giver: bytes, asked: Asked, now_ms: int) -> Handover:

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from consilium.gateway.staff.draft_store import Limits, Shelf
+from consilium.gateway.staff.draft_store import DraftStore, Limits
 
 FOLDER: Final = "attended"
 LIMITS: Final = Limits(life_s=16 * 3_600, bytes_max=1_024, own_max=200, files_max=50_000)
@@ -24,7 +24,7 @@ class Attended(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Patients:
     """The store of per-shift patient lists. Calls block on disk I/O."""
 
-    def __init__(self, shelf: Shelf) -> None:
+    def __init__(self, shelf: DraftStore) -> None:
         self._shelf = shelf
 
     def attend(self, practitioner: bytes, patient: Attended) -> None:

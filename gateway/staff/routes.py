@@ -28,15 +28,15 @@ from aiohttp import web
 from msgspec import Meta
 
 from consilium.client.session import Session
-from consilium.gateway.core.requester import Asker
-from consilium.gateway.rest.authentication import Askers, who_asks
-from consilium.gateway.rest.values import answered, read_value
-from consilium.gateway.staff import declarations, handovers, patients, unfinished
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.values import private_json_response, read_value
+from consilium.gateway.staff import declarations, draft_texts, handovers, patients
 from consilium.gateway.staff.declarations import Declarations
-from consilium.gateway.staff.draft_store import Limits, Shelf
+from consilium.gateway.staff.draft_store import DraftStore, Limits
+from consilium.gateway.staff.draft_texts import DraftTexts
 from consilium.gateway.staff.handovers import Handover, Handovers
 from consilium.gateway.staff.patients import Attended, Patients
-from consilium.gateway.staff.unfinished import Unfinished
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
 
@@ -56,24 +56,24 @@ People = Callable[[], Iterable[tuple[bytes, str]]]
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request to save a draft. `after` is the version that the writer last saw."""
 
-    text: Annotated[str, Meta(max_length=unfinished.TEXT_BYTES_MAX)]
+    text: Annotated[str, Meta(max_length=draft_texts.TEXT_BYTES_MAX)]
     after: Annotated[int, Meta(ge=0)]
 
 
-class Staffroom:
+class StaffWorkspace:
     """Handles the staff workspace's requests. `folder` is the endpoint's folder."""
 
-    def __init__(self, askers: Askers, institution: Session, folder: Path, people: People) -> None:
+    def __init__(self, askers: TokenResolver, institution: Session, folder: Path, people: People) -> None:
         self._askers = askers
         self._people = people
         self._clock_ms: Callable[[], int] = lambda: institution.clock_ms
         self._limiter = RateLimiter(CODES_PER_MINUTE_MAX, clock_ms=self._clock_ms)
         self._declarations = Declarations(institution.chain_id, institution.identity, self._clock_ms)
 
-        def shelf(name: str, limits: Limits) -> Shelf:
-            return Shelf(folder / name, institution.wallet, limits)
+        def shelf(name: str, limits: Limits) -> DraftStore:
+            return DraftStore(folder / name, institution.wallet, limits)
 
-        self._unfinished = Unfinished(shelf(unfinished.FOLDER, unfinished.LIMITS))
+        self._unfinished = DraftTexts(shelf(draft_texts.FOLDER, draft_texts.LIMITS))
         self._handovers = Handovers(shelf(handovers.FOLDER, handovers.LIMITS))
         self._patients = Patients(shelf(patients.FOLDER, patients.LIMITS))
 
@@ -102,17 +102,17 @@ class Staffroom:
         asker = await self._person(request)
         asked = await read_value(request, declarations.Asked)
         code, made = self._declarations.begin(asker.session.identity, asker.name, asked)
-        return answered({"code": code, "until_ms": made.until_ms}, 201)
+        return private_json_response({"code": code, "until_ms": made.until_ms}, 201)
 
     async def _waiting(self, request: web.Request) -> web.Response:
         self._require_pace(request)
-        return answered(self._declarations.find(request.match_info["code"]))
+        return private_json_response(self._declarations.find(request.match_info["code"]))
 
     async def _sign(self, request: web.Request) -> web.Response:
         self._require_pace(request)
         second = await read_value(request, declarations.Second)
         self._declarations.sign(request.match_info["code"], second)
-        return answered({}, 201)
+        return private_json_response({}, 201)
 
     def _require_pace(self, request: web.Request) -> None:
         if wait_s := math.ceil(self._limiter.take(request.remote)):
@@ -122,18 +122,22 @@ class Staffroom:
 
     async def _all_unfinished(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        return answered(await asyncio.to_thread(self._unfinished.of, asker.session.identity))
+        return private_json_response(await asyncio.to_thread(self._unfinished.of, asker.session.identity))
 
     async def _find(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         about = request.match_info["about"]
-        return answered(await asyncio.to_thread(self._unfinished.find, asker.session.identity, about))
+        return private_json_response(
+            await asyncio.to_thread(self._unfinished.find, asker.session.identity, about)
+        )
 
     async def _keep(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         asked, about = await read_value(request, Kept), request.match_info["about"]
         keep, who = self._unfinished.keep, asker.session.identity
-        return answered(await asyncio.to_thread(keep, who, about, asked.text, asked.after, self._clock_ms()))
+        return private_json_response(
+            await asyncio.to_thread(keep, who, about, asked.text, asked.after, self._clock_ms())
+        )
 
     async def _drop(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
@@ -143,23 +147,23 @@ class Staffroom:
                 "gateway.bad_request", "after: expected the version that you last saw, or 0 for none"
             )
         await asyncio.to_thread(self._unfinished.drop, asker.session.identity, about, int(after))
-        return answered({})
+        return private_json_response({})
 
     # --- handovers ----------------------------------------------------------------------------------------------------
 
     async def _attended(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        return answered(await asyncio.to_thread(self._patients.of, asker.session.identity))
+        return private_json_response(await asyncio.to_thread(self._patients.of, asker.session.identity))
 
     async def _attend(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         patient = await read_value(request, Attended)
         await asyncio.to_thread(self._patients.attend, asker.session.identity, patient)
-        return answered({}, 201)
+        return private_json_response({}, 201)
 
     async def _given(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
-        return answered(await asyncio.to_thread(self._handovers.of, asker.session.identity))
+        return private_json_response(await asyncio.to_thread(self._handovers.of, asker.session.identity))
 
     async def _give(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
@@ -168,12 +172,14 @@ class Staffroom:
         if asked.to == asker.session.identity.hex() or asked.to not in {who.hex() for who, _ in people}:
             raise Refused("gateway.bad_request", "to: expected a colleague at this institution")
         give = self._handovers.give
-        return answered(await asyncio.to_thread(give, asker.session.identity, asked, self._clock_ms()), 201)
+        return private_json_response(
+            await asyncio.to_thread(give, asker.session.identity, asked, self._clock_ms()), 201
+        )
 
     async def _confirm(self, request: web.Request) -> web.Response:
         asker = await self._person(request)
         confirm, identifier = self._take_over, request.match_info["id"]
-        return answered(await asyncio.to_thread(confirm, asker.session.identity, identifier))
+        return private_json_response(await asyncio.to_thread(confirm, asker.session.identity, identifier))
 
     def _take_over(self, taker: bytes, identifier: str) -> Handover:
         """Confirm a handover, and add its patients to the recipient's list."""
@@ -187,19 +193,19 @@ class Staffroom:
         asker = await self._person(request)
         found = dict(await asyncio.to_thread(self._people))
         others = [{"id": who.hex(), "name": name} for who, name in found.items()]
-        return answered([one for one in others if one["id"] != asker.session.identity.hex()])
+        return private_json_response([one for one in others if one["id"] != asker.session.identity.hex()])
 
-    async def _person(self, request: web.Request) -> Asker:
+    async def _person(self, request: web.Request) -> FhirRequester:
         return await person(request, self._askers)
 
 
-async def person(request: web.Request, askers: Askers) -> Asker:
+async def person(request: web.Request, askers: TokenResolver) -> FhirRequester:
     """Authenticate a staff member.
 
     Raises:
         Refused: `gateway.unauthorised`, or `gateway.denied` for a backend service or a single-patient token.
     """
-    asker = await who_asks(request, askers)
+    asker = await authenticate_request(request, askers)
     if asker.automated or asker.patient is not None:
         raise Refused("gateway.denied")
     return asker

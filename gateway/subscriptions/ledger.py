@@ -18,28 +18,28 @@ from consilium.contracts.access import accounting, disclosures
 from consilium.contracts.access.decision import Question, decide_all
 from consilium.contracts.access.facts import gather
 from consilium.contracts.records import records
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.state import StateReader
 
 
-class Foresight(Protocol):
+class AccessPredictor(Protocol):
     """The access predictions that event sources use before they open a chart."""
 
     async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
         """Return the visible records of a bundle."""
         ...
 
-    async def readable(self, asker: Asker, wanted: Sequence[bytes]) -> set[bytes]:
+    async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
         """Return the records that the requester could read now."""
         ...
 
-    async def may_see_accounting(self, asker: Asker, patient: bytes) -> bool:
+    async def may_see_accounting(self, asker: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester could read a patient's accounting of disclosures."""
         ...
 
 
-class Ledger:
-    """Implements `Foresight` with the institution's node."""
+class LedgerAccessPredictor:
+    """Implements `AccessPredictor` with the institution's node."""
 
     def __init__(self, rpc: RpcClient) -> None:
         self._rpc = rpc
@@ -49,7 +49,7 @@ class Ledger:
         lines = await records_of(self._rpc, patient)
         return [one.record for one in lines if one.bundle == bundle and one.visible]
 
-    async def readable(self, asker: Asker, wanted: Sequence[bytes]) -> set[bytes]:
+    async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
         """Return the records that the requester could read now, without logging a request."""
         session, reader = asker.session, asker.session.identity
         institution = (await session.identity_of(reader)).sponsor or reader
@@ -77,7 +77,7 @@ class Ledger:
                 found.add(one)
         return found
 
-    async def may_see_accounting(self, asker: Asker, patient: bytes) -> bool:
+    async def may_see_accounting(self, asker: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester could read a patient's accounting, without logging a request."""
         session, reader = asker.session, asker.session.identity
         time_ms, credential = await session.tip_ms(), await credentials.auditor_of(session, reader)

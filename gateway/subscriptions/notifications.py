@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from consilium.gateway.charts.chart import Entry
 from consilium.gateway.rest.bundles import raw
-from consilium.gateway.subscriptions.kept import Subscription, Told
+from consilium.gateway.subscriptions.models import NumberedEvent, Subscription
 from consilium.gateway.subscriptions.requests import DEFINITIONS, EMPTY, instant
 
 HANDSHAKE, HEARTBEAT, EVENTS = "handshake", "heartbeat", "event-notification"
@@ -22,7 +22,7 @@ BUNDLE_PROFILE: Final = f"{DEFINITIONS}backport-subscription-notification-r4"
 
 
 def status_of(
-    one: Subscription, kind: str, base: str, events: Sequence[Told] = (), content: str = EMPTY
+    one: Subscription, kind: str, base: str, events: Sequence[NumberedEvent] = (), content: str = EMPTY
 ) -> dict[str, Any]:
     """Return the Parameters resource with a subscription's status and events."""
     given: list[dict[str, Any]] = [
@@ -50,7 +50,7 @@ def notification(
     kind: str,
     base: str,
     now_ms: int,
-    events: Sequence[Told] = (),
+    events: Sequence[NumberedEvent] = (),
     content: str = EMPTY,
     resources: Mapping[str, Entry] | None = None,
 ) -> dict[str, Any]:

@@ -21,22 +21,22 @@ import msgspec
 from aiohttp import hdrs, web
 
 from consilium.client.session import new_id
-from consilium.gateway.core.capability import Served
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.core.subscribers import Subscriber, Subscribers
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
-from consilium.gateway.rest.authentication import Askers, who_asks
-from consilium.gateway.rest.parameters import given
-from consilium.gateway.rest.responses import answer, read_resource
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
+from consilium.gateway.rest.parameters import read_parameters
+from consilium.gateway.rest.responses import fhir_response, read_resource
 from consilium.gateway.subscriptions import notifications, requests
-from consilium.gateway.subscriptions.hearing import Hearing
-from consilium.gateway.subscriptions.kept import ACTIVE, OFF, REQUESTED, Subscription
-from consilium.gateway.subscriptions.lines import WORD_S, Lines
-from consilium.gateway.subscriptions.looking import Looking
-from consilium.gateway.subscriptions.sender import Sending
+from consilium.gateway.subscriptions.event_collector import EventCollector
+from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
+from consilium.gateway.subscriptions.models import ACTIVE, OFF, REQUESTED, Subscription
+from consilium.gateway.subscriptions.sender import NotificationSender
 from consilium.gateway.subscriptions.store import Store
 from consilium.gateway.subscriptions.topics import TOPICS
-from consilium.gateway.subscriptions.webhooks import Hooks
+from consilium.gateway.subscriptions.webhooks import WebhookClient
+from consilium.gateway.subscriptions.websocket_channel import WORD_S, WebSocketChannel
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 
@@ -50,7 +50,7 @@ _PATH: Final = f"{ROOT}/{TYPE}"
 _ONE: Final = f"{_PATH}/{{id:[0-9a-f]{{32}}}}"
 _OPERATION: Final = "http://hl7.org/fhir/uv/subscriptions-backport/OperationDefinition/backport-subscription-"
 
-SERVED: Final = Served(
+SERVED: Final = DeclaredCapabilities(
     interactions={TYPE: ("create", "read", "update", "delete", "search-type")},
     operations={TYPE: {name: f"{_OPERATION}{name}" for name in ("status", "events", _WORD[1:])}},
     details={
@@ -73,14 +73,14 @@ class Desk:
 
     def __init__(
         self,
-        askers: Askers,
+        askers: TokenResolver,
         subscribers: Subscribers,
         store: Store,
-        hearing: Hearing,
-        sending: Sending,
-        looking: Looking,
-        hooks: Hooks,
-        lines: Lines,
+        hearing: EventCollector,
+        sending: NotificationSender,
+        looking: EventEvaluator,
+        hooks: WebhookClient,
+        lines: WebSocketChannel,
     ) -> None:
         self._askers = askers
         self._subscribers = subscribers
@@ -118,7 +118,7 @@ class Desk:
         await asyncio.to_thread(self._store.add, made)
         self._sending.changed(made.id)
         place = f"{base_of(request)}/{TYPE}/{made.id}"
-        return await answer(request, _resource(made), status=201, headers={hdrs.LOCATION: place})
+        return await fhir_response(request, _resource(made), status=201, headers={hdrs.LOCATION: place})
 
     async def update(self, request: web.Request) -> web.StreamResponse:
         """Update a subscription, or restart one in error. Omitted headers are kept if the webhook URL is unchanged."""
@@ -133,7 +133,7 @@ class Desk:
         if made is None:
             raise _unknown()
         self._sending.changed(made.id)
-        return await answer(request, _resource(made))
+        return await fhir_response(request, _resource(made))
 
     def _read(self, resource: Any, who: Subscriber, base: str) -> requests.Asked:
         """Parse and validate a Subscription. Raises Refused `gateway.bad_request`, `gateway.hook_refused`."""
@@ -155,7 +155,7 @@ class Desk:
     async def read(self, request: web.Request) -> web.StreamResponse:
         """Return one of the requester's subscriptions."""
         _, _, known = await self._own(request)
-        return await answer(request, _resource(known))
+        return await fhir_response(request, _resource(known))
 
     async def search(self, request: web.Request) -> web.StreamResponse:
         """List the requester's subscriptions."""
@@ -172,12 +172,12 @@ class Desk:
         """Return the status of one subscription."""
         _, _, known = await self._own(request)
         found = notifications.status_of(known, notifications.QUERY_STATUS, base_of(request))
-        return await answer(request, _searchset(request, [found]))
+        return await fhir_response(request, _searchset(request, [found]))
 
     async def events(self, request: web.Request) -> web.StreamResponse:
         """Return a subscription's past and pending events that the requester may still see."""
         asker, _, known = await self._own(request)
-        wanted = await given(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
+        wanted = await read_parameters(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
         since, until = wanted.number("eventsSinceNumber") or 0, wanted.number("eventsUntilNumber")
         content = wanted.one("content") or known.asked.content
         if content not in (requests.EMPTY, requests.ID_ONLY, requests.FULL):
@@ -195,12 +195,12 @@ class Desk:
         kept = await asyncio.to_thread(self._store.events, known.id, since, last, EVENTS_PER_ANSWER)
         found = await self._looking.standing(known, asker, kept)
         body = await self._looking.notification(known, asker, notifications.QUERY_EVENTS, found, content)
-        return await answer(request, msgspec.Raw(body))
+        return await fhir_response(request, msgspec.Raw(body))
 
     async def bind(self, request: web.Request) -> web.StreamResponse:
         """Issue a WebSocket binding token for the specified subscriptions, or for all of the requester's."""
         _, who = await self._who(request)
-        wanted = await given(request, {"id", "ids"})
+        wanted = await read_parameters(request, {"id", "ids"})
         one = request.match_info.get("id")
         ids = {one} if one else {*wanted.listed("id"), *wanted.listed("ids")}
         own = [known.id for known in self._store.all() if known.who.owner == who.owner]
@@ -217,13 +217,13 @@ class Desk:
                 "valueUrl": f"ws{base.removeprefix('http').removesuffix(ROOT)}{WEBSOCKET_PATH}",
             },
         ]
-        return await answer(request, {"resourceType": "Parameters", "parameter": parameters})
+        return await fhir_response(request, {"resourceType": "Parameters", "parameter": parameters})
 
     async def _listed(
         self, request: web.Request, shown: Callable[[Subscription], dict[str, Any]]
     ) -> web.StreamResponse:
         _, who = await self._who(request)
-        wanted = await given(request, {"id", "_id", "status", "url"})
+        wanted = await read_parameters(request, {"id", "_id", "status", "url"})
         ids, statuses = {*wanted.listed("id"), *wanted.listed("_id")}, wanted.listed("status")
         url = wanted.one("url")
         found = [
@@ -234,17 +234,17 @@ class Desk:
             and (not statuses or one.status in statuses)
             and url in (None, one.asked.endpoint)
         ]
-        return await answer(request, _searchset(request, [shown(one) for one in found]))
+        return await fhir_response(request, _searchset(request, [shown(one) for one in found]))
 
     # --- authentication -----------------------------------------------------------------------------------------------
 
-    async def _who(self, request: web.Request) -> tuple[Asker, Subscriber]:
-        asker = await who_asks(request, self._askers)
+    async def _who(self, request: web.Request) -> tuple[FhirRequester, Subscriber]:
+        asker = await authenticate_request(request, self._askers)
         token = request.headers[hdrs.AUTHORIZATION].partition(" ")[2].strip()
         client = self._subscribers.client_of(token)
         return asker, Subscriber(asker.session.identity, client, asker.patient, asker.purpose)
 
-    async def _own(self, request: web.Request) -> tuple[Asker, Subscriber, Subscription]:
+    async def _own(self, request: web.Request) -> tuple[FhirRequester, Subscriber, Subscription]:
         """Return the requester and their subscription. Raises `gateway.not_found` if it is missing or not theirs."""
         asker, who = await self._who(request)
         known = self._store.find(request.match_info["id"])

@@ -14,10 +14,10 @@ from typing import Final, Protocol
 
 import structlog
 
-from consilium.gateway.core.subscribers import Subscribers, by_itself
+from consilium.gateway.core.subscribers import Subscribers, automated_requester
 from consilium.gateway.subscriptions import notifications
-from consilium.gateway.subscriptions.kept import ACTIVE, ERROR, OFF, REQUESTED, Subscription
-from consilium.gateway.subscriptions.looking import Looking
+from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
+from consilium.gateway.subscriptions.models import ACTIVE, ERROR, OFF, REQUESTED, Subscription
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
@@ -49,7 +49,7 @@ class Channels(Protocol):
 
 
 @dataclass(slots=True)
-class _Bell:
+class _Signals:
     """Wake-up events: `news` is set when an event is queued, and `changed` when the subscription is modified."""
 
     news: asyncio.Event = field(default_factory=asyncio.Event)
@@ -57,10 +57,10 @@ class _Bell:
 
 
 @dataclass(slots=True)
-class _Courier:
+class _DeliveryState:
     """One subscription's delivery state: consecutive failures, last success, and the last ledger error."""
 
-    bell: _Bell
+    bell: _Signals
     asked: Asked | None = None
     failures: int = 0
     sent_s: float = field(default_factory=monotonic_s)
@@ -74,13 +74,13 @@ class _Courier:
         return self.sent_s + heartbeat_s - monotonic_s() if heartbeat_s else CHECKED_S
 
 
-class Sending:
+class NotificationSender:
     """Runs one delivery task per active subscription."""
 
     def __init__(
         self,
         store: Store,
-        looking: Looking,
+        looking: EventEvaluator,
         subscribers: Subscribers,
         channels: Channels,
         clock_ms: Callable[[], int],
@@ -90,7 +90,7 @@ class Sending:
         self._subscribers = subscribers
         self._channels = channels
         self._clock_ms = clock_ms
-        self._bells: dict[str, _Bell] = {}
+        self._bells: dict[str, _Signals] = {}
         self._added = asyncio.Event()
 
     def news(self, identifier: str) -> None:
@@ -112,13 +112,13 @@ class Sending:
                 self._added.clear()
                 for one in self._store.all():
                     if one.status != OFF and one.id not in self._bells:
-                        bell = self._bells[one.id] = _Bell()
+                        bell = self._bells[one.id] = _Signals()
                         group.create_task(self._serve(one.id, bell), name="gateway.subscription")
                 await self._added.wait()
 
-    async def _serve(self, identifier: str, bell: _Bell) -> None:
+    async def _serve(self, identifier: str, bell: _Signals) -> None:
         try:
-            courier = _Courier(bell)
+            courier = _DeliveryState(bell)
             while True:
                 bell.news.clear()
                 bell.changed.clear()
@@ -132,27 +132,27 @@ class Sending:
                         _log.warning("gateway.news_waits", code=refusal.code, detail=refusal.detail)
                     courier.refused = refusal.code
                     courier.away_s = min(CHECKED_S, 2 * courier.away_s)
-                    await _rings(bell.changed, courier.away_s)
+                    await _wait_for(bell.changed, courier.away_s)
         finally:
             del self._bells[identifier]
             self._added.set()  # The subscription may have been reactivated meanwhile.
 
-    async def _step(self, one: Subscription, courier: _Courier) -> None:
+    async def _step(self, one: Subscription, courier: _DeliveryState) -> None:
         """Send one notification, or wait for one. Raises Refused if the ledger is unavailable."""
         if one.asked.end_ms is not None and one.asked.end_ms <= self._clock_ms():
-            await self._say(one, OFF, "The subscription has reached its end time.")
+            await self._set_status(one, OFF, "The subscription has reached its end time.")
         elif not self._subscribers.stands(one.who):
-            await self._say(one, OFF, GONE)
+            await self._set_status(one, OFF, GONE)
         elif one.status == ERROR or not self._channels.is_open(one):
             await self._pause(one, courier, CHECKED_S)
         elif one.status == REQUESTED:
             body = await self._looking.notification(one, None, notifications.HANDSHAKE)
             if await self._sent(one, courier, body):
-                await self._say(one, ACTIVE)
+                await self._set_status(one, ACTIVE)
         else:
-            await self._tell(one, courier)
+            await self._deliver_next(one, courier)
 
-    async def _tell(self, one: Subscription, courier: _Courier) -> None:
+    async def _deliver_next(self, one: Subscription, courier: _DeliveryState) -> None:
         """Resend undelivered events, or else process the next queued event, or else send a heartbeat if one is due."""
         limit = one.asked.events_at_once
         events = await asyncio.to_thread(self._store.unsent, one.id, limit)
@@ -160,7 +160,7 @@ class Sending:
         if not events and waiting is None:
             quiet_s = courier.quiet_s(one.asked.heartbeat_s)
             if quiet_s > 0:
-                await _rings(courier.bell.news, min(CHECKED_S, quiet_s))
+                await _wait_for(courier.bell.news, min(CHECKED_S, quiet_s))
             else:
                 await self._sent(
                     one, courier, await self._looking.notification(one, None, notifications.HEARTBEAT)
@@ -168,9 +168,9 @@ class Sending:
             return
         asker = await self._subscribers.again(one.who)
         if asker is None:
-            await self._say(one, OFF, GONE)
+            await self._set_status(one, OFF, GONE)
             return
-        asker = by_itself(asker, one.who)
+        asker = automated_requester(asker, one.who)
         if waiting is not None:
             await self._looking.look(one, asker, waiting)
             events = await asyncio.to_thread(self._store.unsent, one.id, limit)
@@ -184,7 +184,7 @@ class Sending:
             if await self._sent(fresh, courier, body):
                 await asyncio.to_thread(self._store.sent, one.id, [event.number for event in events])
 
-    async def _sent(self, one: Subscription, courier: _Courier, body: bytes) -> bool:
+    async def _sent(self, one: Subscription, courier: _DeliveryState, body: bytes) -> bool:
         """Post a notification and return whether it was delivered.
 
         On failure, back off or set the status to `error`.
@@ -201,7 +201,7 @@ class Sending:
         courier.failures += 1
         if courier.failures >= TRIES_MAX:
             _log.warning("gateway.hook_failed", subscription=one.id, detail=failure)
-            await self._say(one, ERROR, failure)
+            await self._set_status(one, ERROR, failure)
             courier.failures = 0
         else:
             if courier.failures == 1:
@@ -209,7 +209,7 @@ class Sending:
             await self._pause(one, courier, BACKOFF.delay_s(courier.failures))
         return False
 
-    async def _pause(self, one: Subscription, courier: _Courier, within_s: float) -> None:
+    async def _pause(self, one: Subscription, courier: _DeliveryState, within_s: float) -> None:
         """Wait up to `within_s` or until the subscription changes.
 
         Irrelevant events are dequeued meanwhile, so that they do not fill the queue while the webhook is down.
@@ -221,20 +221,20 @@ class Sending:
                 bell.news.clear()
                 waiting = await asyncio.to_thread(self._store.waiting, one.id, courier.sifted)
                 if waiting is None:
-                    await _rings(bell.news, end_s - monotonic_s())
+                    await _wait_for(bell.news, end_s - monotonic_s())
                     continue
                 asker = asker or await self._subscribers.again(one.who)
                 if asker is None:
                     break
-                await self._looking.sift(one, by_itself(asker, one.who), waiting)
+                await self._looking.sift(one, automated_requester(asker, one.who), waiting)
                 courier.sifted = waiting.place
-        await _rings(bell.changed, end_s - monotonic_s())
+        await _wait_for(bell.changed, end_s - monotonic_s())
 
-    async def _say(self, one: Subscription, status: str, why: str = "") -> None:
+    async def _set_status(self, one: Subscription, status: str, why: str = "") -> None:
         await asyncio.to_thread(self._store.say, one, status, why)
 
 
-async def _rings(bell: asyncio.Event, within_s: float) -> None:
+async def _wait_for(bell: asyncio.Event, within_s: float) -> None:
     """Wait for an event, with a timeout."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(within_s):

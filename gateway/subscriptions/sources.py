@@ -12,15 +12,15 @@ from typing import Any, Final, Protocol
 
 from consilium.formats.fhir.values import parts, text
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
-from consilium.gateway.consent.accounting import FRESH_S, Accountings
+from consilium.gateway.consent.accounting import FRESH_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import PREFIX
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places
 from consilium.gateway.search.query import Query
 from consilium.gateway.subscriptions import topics
-from consilium.gateway.subscriptions.ledger import Foresight
+from consilium.gateway.subscriptions.ledger import AccessPredictor
 from consilium.ledger.errors import Refused
 
 LOOKS_MAX: Final = 2
@@ -37,7 +37,7 @@ class OpenedCharts(Charts, Protocol):
         """Mark a patient's cached charts as outdated."""
         ...
 
-    def is_behind(self, asker: Asker, patient: bytes) -> bool:
+    def is_behind(self, asker: FhirRequester, patient: bytes) -> bool:
         """Return whether the cached chart may lack new records."""
         ...
 
@@ -45,19 +45,19 @@ class OpenedCharts(Charts, Protocol):
 class Source(Protocol):
     """The event source of one topic."""
 
-    async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
         """Return an event's new resources, without denied ones. Raises Refused if access cannot be determined now."""
         ...
 
-    async def may_be(self, asker: Asker, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether an event may be visible, without a logged access request. Raises as `news`."""
         ...
 
-    async def stands(self, asker: Asker, patient: bytes, about: bytes) -> bool:
+    async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the requester may still see an earlier event. Raises as `news`."""
         ...
 
-    async def chart(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Return the chart that holds the events' resources. Raises Refused `gateway.denied`."""
         ...
 
@@ -65,16 +65,18 @@ class Source(Protocol):
 class Records:
     """The event source for new records of any type."""
 
-    def __init__(self, charts: OpenedCharts, ledger: Foresight) -> None:
+    def __init__(self, charts: OpenedCharts, ledger: AccessPredictor) -> None:
         self._charts = charts
         self._ledger = ledger
 
-    async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
         """Return the readable records of a new bundle."""
         _, entries = await self._new(asker, patient, about)
         return [(one, one.record) for one in entries]
 
-    async def _new(self, asker: Asker, patient: bytes, bundle: bytes) -> tuple[OpenChart | None, list[Entry]]:
+    async def _new(
+        self, asker: FhirRequester, patient: bytes, bundle: bytes
+    ) -> tuple[OpenChart | None, list[Entry]]:
         """Return the refreshed chart and the bundle's records in it."""
         wanted = await self._readable(asker, patient, bundle)
         if not wanted:
@@ -90,18 +92,18 @@ class Records:
             raise Refused("gateway.unreachable", "access decisions are still missing for some records")
         return chart, found
 
-    async def _readable(self, asker: Asker, patient: bytes, bundle: bytes) -> set[bytes]:
+    async def _readable(self, asker: FhirRequester, patient: bytes, bundle: bytes) -> set[bytes]:
         return await self._ledger.readable(asker, await self._ledger.records_in(patient, bundle))
 
-    async def may_be(self, asker: Asker, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether any record of the bundle is readable."""
         return bool(await self._readable(asker, patient, about))
 
-    async def stands(self, asker: Asker, patient: bytes, about: bytes) -> bool:
+    async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the record is still readable."""
         return bool(await self._ledger.readable(asker, [about]))
 
-    async def chart(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Open the patient's chart."""
         return await self._charts.open(asker, patient)
 
@@ -109,7 +111,7 @@ class Records:
 class Results(Records):
     """The event source for results of the subscriber's institution's orders, matched by reference or order number."""
 
-    async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
         """Return the bundle's readable results that belong to the institution's orders."""
         chart, entries = await self._new(asker, patient, about)
         if chart is None:
@@ -140,14 +142,14 @@ def _numbers(named: Mapping[str, Any]) -> set[tuple[str, str]]:
     return {(system, value) for system, value in found if value}
 
 
-class Accesses:
+class AccessLogSource:
     """The event source for new entries in a patient's access log."""
 
-    def __init__(self, accountings: Accountings, ledger: Foresight) -> None:
+    def __init__(self, accountings: AccountingCache, ledger: AccessPredictor) -> None:
         self._accountings = accountings
         self._ledger = ledger
 
-    async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
         """Return a transaction's log entries. The cache is tried first, because each consultation is itself logged."""
         if not await self._ledger.may_see_accounting(asker, patient):
             return []
@@ -158,15 +160,15 @@ class Accesses:
                 return [(one, about) for one in new]
         return []
 
-    async def may_be(self, asker: Asker, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the requester may read the patient's access log."""
         return await self._ledger.may_see_accounting(asker, patient)
 
-    async def stands(self, asker: Asker, patient: bytes, about: bytes) -> bool:
+    async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the requester may still read the patient's access log."""
         return await self._ledger.may_see_accounting(asker, patient)
 
-    async def chart(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Return the patient's AuditEvents as a chart."""
         return await self._accountings.open(asker, patient)
 
@@ -177,25 +179,25 @@ class Proposals:
     def __init__(self, consents: Consents) -> None:
         self._consents = consents
 
-    async def news(self, asker: Asker, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
         """Return the proposed Consent, if it still exists."""
         found = (await self.chart(asker, patient)).find("Consent", PREFIX + about.hex())
         return [] if found is None else [(found, about)]
 
-    async def may_be(self, asker: Asker, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the requester's token covers the patient."""
         return asker.patient in (None, patient)
 
-    async def stands(self, asker: Asker, patient: bytes, about: bytes) -> bool:
+    async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
         """Return whether the requester's token still covers the patient."""
         return asker.patient in (None, patient)
 
-    async def chart(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         """Return the patient's Consents as a chart."""
         return await self._consents.open(asker, patient)
 
 
-async def meeting(chart: OpenChart, queries: Sequence[Query], among: Sequence[News]) -> list[News]:
+async def filter_matching(chart: OpenChart, queries: Sequence[Query], among: Sequence[News]) -> list[News]:
     """Return the resources that match any of a subscription's filters."""
     if not queries or not among:
         return list(among)

@@ -19,7 +19,7 @@ import msgspec
 from consilium.client.crypto import boxes
 from consilium.client.rpc import Cursor
 from consilium.gateway.core.subscribers import Subscriber
-from consilium.gateway.subscriptions.kept import OFF, Subscription, Told, Waiting
+from consilium.gateway.subscriptions.models import OFF, NumberedEvent, QueuedEvent, Subscription
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
@@ -69,7 +69,7 @@ class Store:
         self._known: dict[str, Subscription] = {}
         self._changed: dict[str, Subscription | None] = {}
         """The current transaction's changes, applied to the cache on commit."""
-        with self._told():
+        with self._mapped_errors():
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._path.touch(SECRET_MODE)
             self._disk = sqlite3.connect(self._path, timeout=LOCK_TIMEOUT_S, check_same_thread=False)
@@ -142,7 +142,7 @@ class Store:
         with self._changing() as disk:
             known = self._known.get(one.id)
             if known is not None and (known.asked, known.status) == (one.asked, one.status):
-                self._say(disk, one.id, status, error)
+                self._set_status(disk, one.id, status, error)
 
     def remove(self, identifier: str) -> None:
         """Delete a subscription and its events."""
@@ -189,7 +189,9 @@ class Store:
                 (identifier,),
             ).fetchone()
             if count >= QUEUE_MAX:
-                self._say(disk, identifier, OFF, f"More than {QUEUE_MAX} events were waiting for delivery.")
+                self._set_status(
+                    disk, identifier, OFF, f"More than {QUEUE_MAX} events were waiting for delivery."
+                )
             else:
                 disk.execute(
                     "INSERT INTO waiting (subscription, patient, about, time_ms) VALUES (?, ?, ?, ?)",
@@ -198,7 +200,7 @@ class Store:
 
     # --- delivery -----------------------------------------------------------------------------------------------------
 
-    def waiting(self, identifier: str, after: int = 0) -> Waiting | None:
+    def waiting(self, identifier: str, after: int = 0) -> QueuedEvent | None:
         """Return a subscription's oldest queued event after a queue position, or None."""
         with self._changing() as disk:
             row = disk.execute(
@@ -206,9 +208,9 @@ class Store:
                 "ORDER BY place LIMIT 1",
                 (identifier, after),
             ).fetchone()
-        return None if row is None else Waiting(*row)
+        return None if row is None else QueuedEvent(*row)
 
-    def tell(self, identifier: str, looked_at: Waiting, news: Sequence[tuple[str, bytes]]) -> None:
+    def tell(self, identifier: str, looked_at: QueuedEvent, news: Sequence[tuple[str, bytes]]) -> None:
         """Dequeue an event, and number each of its `news`: a focus reference and a ledger id."""
         with self._changing() as disk:
             known = self._known.get(identifier)
@@ -220,20 +222,20 @@ class Store:
                 disk.execute("INSERT INTO event VALUES (?, ?, ?, ?, ?, ?, 0)", row)
             self._write(disk, msgspec.structs.replace(known, told=known.told + len(news)))
 
-    def unsent(self, identifier: str, limit: int) -> list[Told]:
+    def unsent(self, identifier: str, limit: int) -> list[NumberedEvent]:
         """Return the numbered events that are not delivered yet, oldest first."""
         with self._changing() as disk:
             rows = disk.execute(f"{_EVENTS} AND sent = 0 ORDER BY number LIMIT ?", (identifier, limit))
-            return [Told(*row) for row in rows]
+            return [NumberedEvent(*row) for row in rows]
 
-    def events(self, identifier: str, since: int, until: int, limit: int) -> list[Told]:
+    def events(self, identifier: str, since: int, until: int, limit: int) -> list[NumberedEvent]:
         """Return the stored events in an inclusive range of numbers."""
         with self._changing() as disk:
             rows = disk.execute(
                 f"{_EVENTS} AND number BETWEEN ? AND ? ORDER BY number LIMIT ?",
                 (identifier, since, until, limit),
             )
-            return [Told(*row) for row in rows]
+            return [NumberedEvent(*row) for row in rows]
 
     def sent(self, identifier: str, numbers: Iterable[int]) -> None:
         """Mark events as delivered, and delete the oldest beyond EVENTS_KEPT_MAX."""
@@ -271,7 +273,7 @@ class Store:
         disk.execute("DELETE FROM event WHERE subscription = ?", (identifier,))
         self._changed[identifier] = None
 
-    def _say(self, disk: sqlite3.Connection, identifier: str, status: str, error: str) -> None:
+    def _set_status(self, disk: sqlite3.Connection, identifier: str, status: str, error: str) -> None:
         known = self._known.get(identifier)
         if known is not None:
             self._write(disk, msgspec.structs.replace(known, status=status, error=error))
@@ -284,7 +286,7 @@ class Store:
         """Run a transaction, and update the in-memory cache after it commits."""
         with self._turn:
             self._changed = {}
-            with self._told(), self._disk:
+            with self._mapped_errors(), self._disk:
                 yield self._disk
             for identifier, one in self._changed.items():
                 if one is None:
@@ -293,7 +295,7 @@ class Store:
                     self._known[identifier] = one
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _mapped_errors(self) -> Iterator[None]:
         try:
             yield
         except (OSError, sqlite3.Error) as error:

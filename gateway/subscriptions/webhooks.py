@@ -29,11 +29,11 @@ _CARRIERS: Final = [ipaddress.ip_network(one) for one in ("64:ff9b::/96", "2002:
 """IPv6 ranges that embed an IPv4 address, which may be private."""
 
 
-class Inside(OSError):
+class ForbiddenAddress(OSError):
     """A host name resolves to an address that is not allowed."""
 
 
-class Hooks:
+class WebhookClient:
     """The webhook client. `networks` are the allowed private networks, and `is_tried` also allows loopback."""
 
     def __init__(
@@ -81,7 +81,7 @@ class Hooks:
             except TimeoutError:
                 return f"The webhook did not respond within {asked.answer_s} s."
             except aiohttp.ClientConnectorError as error:
-                if isinstance(error.os_error, Inside):
+                if isinstance(error.os_error, ForbiddenAddress):
                     return (
                         "The webhook is not allowed: its host name resolves to an address inside the "
                         "institution's network."
@@ -100,30 +100,30 @@ class Hooks:
 
     def _session(self) -> aiohttp.ClientSession:
         if self._http is None:
-            resolver = _Checked(self, self._resolver or aiohttp.ThreadedResolver())
+            resolver = _FilteringResolver(self, self._resolver or aiohttp.ThreadedResolver())
             # Disable connection reuse and DNS caching, so that every request is checked.
             connector = aiohttp.TCPConnector(resolver=resolver, use_dns_cache=False, force_close=True)
             self._http = aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar())
         return self._http
 
 
-class _Checked(AbstractResolver):
+class _FilteringResolver(AbstractResolver):
     """A DNS resolver that rejects disallowed addresses before aiohttp connects to them."""
 
-    def __init__(self, hooks: Hooks, resolver: AbstractResolver) -> None:
+    def __init__(self, hooks: WebhookClient, resolver: AbstractResolver) -> None:
         self._hooks = hooks
         self._resolver = resolver
 
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[ResolveResult]:
-        """Resolve a host. Raises `Inside` if any of its addresses is not allowed."""
+        """Resolve a host. Raises `ForbiddenAddress` if any of its addresses is not allowed."""
         found = await self._resolver.resolve(host, port, family)
         for one in found:
             address = one["host"]
             is_elsewhere = host == LOOPBACK and not ipaddress.ip_address(address).is_loopback
             if is_elsewhere or not self._hooks.may_call(address):
-                raise Inside(f"{host} resolves to an address that is not allowed")
+                raise ForbiddenAddress(f"{host} resolves to an address that is not allowed")
         return found
 
     async def close(self) -> None:

@@ -12,22 +12,21 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from consilium.client.rpc import RpcClient
-from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.core.subscribers import Subscribers
-from consilium.gateway.rest.authentication import Askers
+from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.subscriptions import notifications, topics
-from consilium.gateway.subscriptions.hearing import Hearing
-from consilium.gateway.subscriptions.kept import Subscription
-from consilium.gateway.subscriptions.ledger import Ledger
-from consilium.gateway.subscriptions.lines import Lines
-from consilium.gateway.subscriptions.looking import Looking
+from consilium.gateway.subscriptions.event_collector import EventCollector
+from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
+from consilium.gateway.subscriptions.ledger import LedgerAccessPredictor
+from consilium.gateway.subscriptions.models import Subscription
 from consilium.gateway.subscriptions.requests import HOOK
 from consilium.gateway.subscriptions.routes import Desk
-from consilium.gateway.subscriptions.sender import Sending
+from consilium.gateway.subscriptions.sender import NotificationSender
 from consilium.gateway.subscriptions.sources import (
-    Accesses,
+    AccessLogSource,
     OpenedCharts,
     Proposals,
     Records,
@@ -35,7 +34,8 @@ from consilium.gateway.subscriptions.sources import (
     Source,
 )
 from consilium.gateway.subscriptions.store import Store
-from consilium.gateway.subscriptions.webhooks import Hooks
+from consilium.gateway.subscriptions.webhooks import WebhookClient
+from consilium.gateway.subscriptions.websocket_channel import WebSocketChannel
 
 
 class Subscriptions:
@@ -50,10 +50,10 @@ class Subscriptions:
         folder: Path,
         root: bytes,
         rpc: RpcClient,
-        askers: Askers,
+        askers: TokenResolver,
         subscribers: Subscribers,
         charts: OpenedCharts,
-        accountings: Accountings,
+        accountings: AccountingCache,
         drafts: Drafts,
         clock_ms: Callable[[], int],
         *,
@@ -62,24 +62,26 @@ class Subscriptions:
         is_tried: bool,
     ) -> None:
         """Open the store and build the components. Raises Refused `gateway.subscriptions_unusable`."""
-        ledger = Ledger(rpc)
+        ledger = LedgerAccessPredictor(rpc)
         sources: dict[str, Source] = {
             topics.RECORD.url: Records(charts, ledger),
             topics.RESULT.url: Results(charts, ledger),
-            topics.ACCESS.url: Accesses(accountings, ledger),
+            topics.ACCESS.url: AccessLogSource(accountings, ledger),
             topics.CONSENT.url: Proposals(Consents(drafts)),
         }
         self._store = Store(folder, root)
-        self._hooks = Hooks(networks, is_tried=is_tried)
-        looking = Looking(self._store, sources, base, clock_ms)
+        self._hooks = WebhookClient(networks, is_tried=is_tried)
+        looking = EventEvaluator(self._store, sources, base, clock_ms)
 
         async def greeting(identifier: str) -> bytes:
             one = self._store.find(identifier)
             return b"{}" if one is None else await looking.notification(one, None, notifications.HANDSHAKE)
 
-        self._lines = lines = Lines(greeting, lambda identifier: self._sending.changed(identifier))
-        self._sending = Sending(self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms)
-        self._hearing = Hearing(rpc, self._store, drafts, clock_ms, self._sending.news, base)
+        self._lines = lines = WebSocketChannel(greeting, lambda identifier: self._sending.changed(identifier))
+        self._sending = NotificationSender(
+            self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms
+        )
+        self._hearing = EventCollector(rpc, self._store, drafts, clock_ms, self._sending.news, base)
         self.routes = Desk(
             askers, subscribers, self._store, self._hearing, self._sending, looking, self._hooks, lines
         ).routes()
@@ -99,7 +101,7 @@ class Subscriptions:
 class _Channels:
     """Routes each notification to its webhook or WebSocket."""
 
-    def __init__(self, hooks: Hooks, lines: Lines) -> None:
+    def __init__(self, hooks: WebhookClient, lines: WebSocketChannel) -> None:
         self._hooks = hooks
         self._lines = lines
 

@@ -14,13 +14,19 @@ from typing import Any, Final
 
 from consilium.client.session import new_id
 from consilium.formats.fhir.strict_json import original_resources
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import require_scope
 from consilium.gateway.rest.outcomes import kind_of, outcome
-from consilium.gateway.writes.changes import Brought, Changing, Done, key_of, require_own
-from consilium.gateway.writes.errors import told
-from consilium.gateway.writes.fresh import Newest
+from consilium.gateway.writes.changes import (
+    IncomingResource,
+    ResourceWriter,
+    WriteResult,
+    idempotency_key,
+    require_own,
+)
+from consilium.gateway.writes.errors import as_http_error
 from consilium.gateway.writes.incoming import version_of
+from consilium.gateway.writes.pending_writes import CurrentVersion
 from consilium.ingest.queue.api import Change
 from consilium.ingest.readers.fhir_json import read_document
 from consilium.ingest.readers.reader import Resource
@@ -34,25 +40,27 @@ _LETTERS: Final[Mapping[str, str]] = {"POST": "c", "PUT": "u"}
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _TransactionEntry:
     """A transaction entry, the version that it replaces, and any resource that its `ifNoneExist` matched.
 
     A matched entry is still queued. The pipeline deduplicates it and resolves other entries' references to it.
     """
 
-    brought: Brought
+    brought: IncomingResource
     change: Change
-    before: Newest | None
-    existing: Newest | None
+    before: CurrentVersion | None
+    existing: CurrentVersion | None
 
 
 class Bundles:
     """Processes Bundles posted to the base URL. Errors are raised as Refused with an HTTP status."""
 
-    def __init__(self, changing: Changing) -> None:
+    def __init__(self, changing: ResourceWriter) -> None:
         self._changing = changing
 
-    async def take(self, asker: Asker, raw: bytes, value: Mapping[str, Any], base: str) -> dict[str, Any]:
+    async def take(
+        self, asker: FhirRequester, raw: bytes, value: Mapping[str, Any], base: str
+    ) -> dict[str, Any]:
         """Process a transaction or batch, and return the response Bundle."""
         kind = value.get("type")
         if value.get("resourceType") != "Bundle" or kind not in ("batch", "transaction"):
@@ -67,7 +75,7 @@ class Bundles:
         }
 
     async def _transaction(
-        self, asker: Asker, raw: bytes, value: Mapping[str, Any], base: str
+        self, asker: FhirRequester, raw: bytes, value: Mapping[str, Any], base: str
     ) -> list[dict[str, Any]]:
         try:
             document = await asyncio.to_thread(read_document, raw)
@@ -76,7 +84,7 @@ class Bundles:
             if faults:
                 raise refuse(faults)
         except Refused as refusal:
-            raise told(refusal) from None
+            raise as_http_error(refusal) from None
         resources = [one for one in items if isinstance(one, Resource)]
         requests = [entry["request"] for entry in value["entry"] if isinstance(entry.get("request"), dict)]
         if len(requests) != len(resources):
@@ -87,16 +95,18 @@ class Bundles:
             await self._asked(asker, one, request, base)
             for one, request in zip(resources, requests, strict=True)
         ]
-        key = key_of(asker, "transaction", raw, *(one.before.entry.record for one in asked if one.before))
+        key = idempotency_key(
+            asker, "transaction", raw, *(one.before.entry.record for one in asked if one.before)
+        )
         records = await self._changing.take(asker, key, *(one.change for one in asked))
         return [
             {"response": await self._response(one, record)}
             for one, record in zip(asked, records, strict=True)
         ]
 
-    async def _response(self, one: _Asked, record: bytes | None) -> dict[str, Any]:
+    async def _response(self, one: _TransactionEntry, record: bytes | None) -> dict[str, Any]:
         if one.existing is not None:
-            return response_of(Done(200, one.existing))
+            return response_of(WriteResult(200, one.existing))
         if record is None:
             return {"status": "204 No Content"}
         status, before = "200 OK", one.before
@@ -107,7 +117,9 @@ class Bundles:
         location = f"{one.brought.kind}/{identifier}/_history/{version}"
         return {"status": status, "location": location, "etag": f'W/"{version}"'}
 
-    async def _asked(self, asker: Asker, one: Resource, request: Mapping[str, Any], base: str) -> _Asked:
+    async def _asked(
+        self, asker: FhirRequester, one: Resource, request: Mapping[str, Any], base: str
+    ) -> _TransactionEntry:
         kind, record = str(one.value.get("resourceType")), new_id()
         method, url = str(request.get("method")), str(request.get("url"))
         if method not in _LETTERS:
@@ -115,7 +127,7 @@ class Bundles:
                 "gateway.bad_request", "an entry of a transaction must write a resource with POST or PUT"
             )
         require_scope(asker, _LETTERS[method], kind)
-        brought = Brought(kind, one.raw, one.value, base, str(request.get("ifNoneExist") or ""))
+        brought = IncomingResource(kind, one.raw, one.value, base, str(request.get("ifNoneExist") or ""))
         require_own(asker, brought)
         condition, before = one.condition, None
         if method == "PUT" and "?" not in url:
@@ -125,10 +137,10 @@ class Bundles:
             condition = Condition(is_update=True, record=before.entry.record)
         reference = one.full_url or f"{base}/{kind}/{record.hex()}"
         change = Change(reference, one.raw, record=record, condition=condition)
-        return _Asked(brought, change, before, await self._changing.existing(asker, brought))
+        return _TransactionEntry(brought, change, before, await self._changing.existing(asker, brought))
 
     async def _batch(
-        self, asker: Asker, raw: bytes, value: Mapping[str, Any], base: str
+        self, asker: FhirRequester, raw: bytes, value: Mapping[str, Any], base: str
     ) -> list[dict[str, Any]]:
         entries = value.get("entry")
         if not isinstance(entries, list) or not 1 <= len(entries) <= BATCH_ENTRIES_MAX:
@@ -148,7 +160,9 @@ class Bundles:
 
         return await asyncio.gather(*map(one, entries, original_resources(raw)))
 
-    async def _one(self, asker: Asker, entry: Mapping[str, Any], raw: bytes, base: str) -> Done:
+    async def _one(
+        self, asker: FhirRequester, entry: Mapping[str, Any], raw: bytes, base: str
+    ) -> WriteResult:
         request, resource = entry.get("request"), entry.get("resource")
         if (
             not isinstance(request, dict)
@@ -160,14 +174,14 @@ class Bundles:
         if "?" in kind:
             raise Refused("gateway.bad_request", "a conditional update is supported only in a transaction")
         require_scope(asker, _LETTERS[request["method"]], kind)
-        brought = Brought(kind, raw, resource, base, str(request.get("ifNoneExist") or ""))
+        brought = IncomingResource(kind, raw, resource, base, str(request.get("ifNoneExist") or ""))
         if request["method"] == "POST":
             return await self._changing.create(asker, brought)
         version = version_of(request.get("ifMatch"))
         return await self._changing.update(asker, brought, identifier, version)
 
 
-def response_of(done: Done) -> dict[str, Any]:
+def response_of(done: WriteResult) -> dict[str, Any]:
     """Return the `response` element for a written resource."""
     entry = done.entry
     return {

@@ -18,14 +18,14 @@ from weakref import WeakValueDictionary
 
 from consilium.client.session import new_id
 from consilium.gateway.charts.chart import Charts, Entry
-from consilium.gateway.core.requester import Asker
-from consilium.gateway.rest.outcomes import Told
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import decode
 from consilium.gateway.search.pages import search
 from consilium.gateway.search.query import parse
-from consilium.gateway.writes.errors import KINDS, STALE, told
-from consilium.gateway.writes.fresh import Fresh, Newest
-from consilium.ingest.queue.api import Change, Delivery, Road
+from consilium.gateway.writes.errors import KINDS, STALE, as_http_error
+from consilium.gateway.writes.pending_writes import CurrentVersion, PendingWrites
+from consilium.ingest.queue.api import Change, IngestionBatch, IngestionQueue
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
 from consilium.ingest.validation.conditions import Condition, condition_of
@@ -35,7 +35,7 @@ _OWN: Final = ("id", "meta")
 
 
 @dataclass(frozen=True, slots=True)
-class Brought:
+class IncomingResource:
     """A resource in a write request.
 
     `address` is the endpoint's base URL, and `unless` is the `If-None-Exist` query.
@@ -49,11 +49,11 @@ class Brought:
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class WriteResult:
     """The result of a write: an HTTP status and the resource."""
 
     status: int
-    newest: Newest
+    newest: CurrentVersion
 
     @property
     def entry(self) -> Entry:
@@ -61,33 +61,35 @@ class Done:
         return self.newest.entry
 
 
-class Changing:
+class ResourceWriter:
     """Performs creates and updates. Errors are raised as Refused with an HTTP status."""
 
-    def __init__(self, road: Road, charts: Charts, fresh: Fresh) -> None:
+    def __init__(self, road: IngestionQueue, charts: Charts, fresh: PendingWrites) -> None:
         self._road = road
         self._charts = charts
         self._fresh = fresh
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
 
-    async def create(self, asker: Asker, brought: Brought) -> Done:
+    async def create(self, asker: FhirRequester, brought: IncomingResource) -> WriteResult:
         """Create a resource, or return the existing one that matches `If-None-Exist`."""
         kind = brought.kind
         require_type(brought.value, kind)
         require_own(asker, brought)
         condition = None
         if brought.unless:
-            condition = asked_by({"method": "POST", "url": kind, "ifNoneExist": brought.unless})
+            condition = parse_condition({"method": "POST", "url": kind, "ifNoneExist": brought.unless})
         if (found := await self.existing(asker, brought)) is not None:
-            return Done(200, found)
+            return WriteResult(200, found)
         record = new_id()
         change = Change(
             f"{brought.address}/{kind}/{record.hex()}", brought.raw, record=record, condition=condition
         )
-        key = key_of(asker, "POST", kind, brought.unless, brought.raw)
-        return Done(201, await self.bring(asker, key, change, brought))
+        key = idempotency_key(asker, "POST", kind, brought.unless, brought.raw)
+        return WriteResult(201, await self.bring(asker, key, change, brought))
 
-    async def update(self, asker: Asker, brought: Brought, identifier: str, version: str | None) -> Done:
+    async def update(
+        self, asker: FhirRequester, brought: IncomingResource, identifier: str, version: str | None
+    ) -> WriteResult:
         """Record a new version, provided that the current one is `version`."""
         require_type(brought.value, brought.kind)
         if brought.value.get("id") != identifier:
@@ -103,7 +105,9 @@ class Changing:
         """Return the lock that serialises updates of one resource."""
         return self._locks.setdefault((kind, identifier), asyncio.Lock())
 
-    async def current(self, asker: Asker, kind: str, identifier: str, version: str | None) -> Newest:
+    async def current(
+        self, asker: FhirRequester, kind: str, identifier: str, version: str | None
+    ) -> CurrentVersion:
         """Return a resource's current version, checking that it is `version` and that this institution wrote it.
 
         Raises:
@@ -113,48 +117,55 @@ class Changing:
         if before is None:
             raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
         if version is not None and version != before.entry.version:
-            raise Told("gateway.stale", f"version {before.entry.version} is the newest", STALE)
+            raise HttpError("gateway.stale", f"version {before.entry.version} is the newest", STALE)
         if before.entry.record and before.entry.author != self._fresh.institution:
-            raise Told("corrections.not_yours", "", KINDS["corrections.not_yours"])
+            raise HttpError("corrections.not_yours", "", KINDS["corrections.not_yours"])
         return before
 
-    async def replace(self, asker: Asker, brought: Brought, before: Newest) -> Done:
+    async def replace(
+        self, asker: FhirRequester, brought: IncomingResource, before: CurrentVersion
+    ) -> WriteResult:
         """Record a resource as the successor of `before`, unless its content is unchanged."""
         entry = before.entry
         if entry.record and _content(brought.value) == _content(decode(entry.original)):
-            return Done(200, before)
+            return WriteResult(200, before)
         condition = Condition(is_update=True, record=entry.record)
         address = f"{brought.address}/{brought.kind}/{entry.id}"
         change = Change(address, brought.raw, record=new_id(), condition=condition)
-        key = key_of(asker, "PUT", address, entry.record.hex(), brought.raw)
-        return Done(200, await self.bring(asker, key, change, brought, entry))
+        key = idempotency_key(asker, "PUT", address, entry.record.hex(), brought.raw)
+        return WriteResult(200, await self.bring(asker, key, change, brought, entry))
 
     async def bring(
-        self, asker: Asker, key: bytes, change: Change, brought: Brought, before: Entry | None = None
-    ) -> Newest:
+        self,
+        asker: FhirRequester,
+        key: bytes,
+        change: Change,
+        brought: IncomingResource,
+        before: Entry | None = None,
+    ) -> CurrentVersion:
         """Queue one change durably, and return the new version."""
         taken = await self.take(asker, key, change)
         (record,) = taken
         kept = None if record is None else await self._road.find(record)
         if record is None or kept is None:
             told_ = f"{brought.kind}: it names no patient, and records are kept in patients' charts"
-            raise told(Refused("bundle.no_patient", told_))
+            raise as_http_error(Refused("bundle.no_patient", told_))
         return self._fresh.note(asker, kept.patient, record, brought.kind, brought.raw, key, before)
 
-    async def take(self, asker: Asker, key: bytes, *changes: Change) -> tuple[bytes | None, ...]:
+    async def take(self, asker: FhirRequester, key: bytes, *changes: Change) -> tuple[bytes | None, ...]:
         """Queue changes as one batch, and return their record ids."""
         source = f"FHIR {(asker.application or asker.session.identity).hex()}"
         try:
-            return (await self._road.take(Delivery(key, source, changes, asker.session))).records
+            return (await self._road.take(IngestionBatch(key, source, changes, asker.session))).records
         except Refused as refusal:
-            raise told(refusal) from None
+            raise as_http_error(refusal) from None
 
     async def identifier(self, kind: str, record: bytes) -> str:
         """Return an accepted resource's FHIR id: its record id, or the account id for a Patient."""
         kept = await self._road.find(record) if kind == "Patient" else None
         return record.hex() if kept is None else kept.patient.hex()
 
-    async def existing(self, asker: Asker, brought: Brought) -> Newest | None:
+    async def existing(self, asker: FhirRequester, brought: IncomingResource) -> CurrentVersion | None:
         """Return the resource in the patient's chart that matches `If-None-Exist`, or None."""
         if not brought.unless:
             return None
@@ -163,13 +174,13 @@ class Changing:
             chart = await self._charts.open(asker, patient)
             page = await asyncio.to_thread(search, [chart], query)
             if page.total > 1:
-                raise Told("gateway.stale", f"If-None-Exist finds {page.total} resources", STALE)
+                raise HttpError("gateway.stale", f"If-None-Exist finds {page.total} resources", STALE)
             if page.matches:
-                return Newest(patient, page.matches[0])
+                return CurrentVersion(patient, page.matches[0])
         return None
 
 
-def asked_by(request: Mapping[str, Any]) -> Condition | None:
+def parse_condition(request: Mapping[str, Any]) -> Condition | None:
     """Parse a request's condition. Raises Refused `gateway.bad_request`."""
     try:
         return condition_of(request)
@@ -177,7 +188,7 @@ def asked_by(request: Mapping[str, Any]) -> Condition | None:
         raise Refused("gateway.bad_request", str(error)) from None
 
 
-def key_of(asker: Asker, *said: str | bytes) -> bytes:
+def idempotency_key(asker: FhirRequester, *said: str | bytes) -> bytes:
     """Return the idempotency key for a request by this person and application."""
     digest = hashlib.sha256(asker.session.identity + (asker.application or bytes(16)))
     for one in said:
@@ -192,7 +203,7 @@ def require_type(value: Mapping[str, Any], kind: str) -> None:
         raise Refused("gateway.bad_request", f"the body must be a resource of type {kind}")
 
 
-def require_own(asker: Asker, brought: Brought) -> None:
+def require_own(asker: FhirRequester, brought: IncomingResource) -> None:
     """Raise Refused `gateway.denied` if a single-patient token is used to write about another patient."""
     if asker.patient is None:
         return
@@ -201,12 +212,12 @@ def require_own(asker: Asker, brought: Brought) -> None:
         raise Refused("gateway.denied")
 
 
-def _named(brought: Brought) -> tuple[str, ...]:
+def _named(brought: IncomingResource) -> tuple[str, ...]:
     """Return a resource's patient references."""
     return check(Resource(brought.raw, "", value=brought.value)).about
 
 
-def _about(brought: Brought) -> list[bytes]:
+def _about(brought: IncomingResource) -> list[bytes]:
     """Return the ledger ids among a resource's patient references."""
     found = []
     for name in _named(brought):

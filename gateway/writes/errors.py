@@ -10,17 +10,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from consilium.gateway.rest.outcomes import Kind, Place, Told
+from consilium.gateway.rest.outcomes import ElementProblem, ErrorStatus, HttpError
 from consilium.ingest.validation.problems import BundleRefused, Problem
 from consilium.ledger.errors import Refused
 
-MALFORMED: Final = Kind(400, "structure")
-INVALID: Final = Kind(422, "processing")
-TOO_LARGE: Final = Kind(413, "too-long")
-STALE: Final = Kind(412, "conflict")
-FULL: Final = Kind(507, "no-store")
+MALFORMED: Final = ErrorStatus(400, "structure")
+INVALID: Final = ErrorStatus(422, "processing")
+TOO_LARGE: Final = ErrorStatus(413, "too-long")
+STALE: Final = ErrorStatus(412, "conflict")
+FULL: Final = ErrorStatus(507, "no-store")
 
-KINDS: Final[Mapping[str, Kind]] = {
+KINDS: Final[Mapping[str, ErrorStatus]] = {
     **dict.fromkeys(
         ("bundle.duplicate_key", "bundle.empty", "bundle.not_json", "bundle.not_utf8", "bundle.too_deep"),
         MALFORMED,
@@ -41,9 +41,9 @@ KINDS: Final[Mapping[str, Kind]] = {
     ),
     "bundle.condition_failed": STALE,
     "bundle.oversized": TOO_LARGE,
-    "corrections.not_yours": Kind(403, "forbidden"),
+    "corrections.not_yours": ErrorStatus(403, "forbidden"),
     "receiving.full": FULL,
-    "receiving.unusable": Kind(503, "transient"),
+    "receiving.unusable": ErrorStatus(503, "transient"),
 }
 REMEDIES: Final[Mapping[str, str]] = {
     "bundle.invalid_resource": "Correct the element that the message names.",
@@ -58,22 +58,22 @@ _TEMPLATE: Final = " is not "
 _BEGINNINGS: Final = ("is ", "has ", "may ", "must ", "does ")
 
 
-def told(refusal: Refused) -> Refused:
+def as_http_error(refusal: Refused) -> Refused:
     """Attach an HTTP status and element paths to a write error. Other errors are returned unchanged."""
     kind = KINDS.get(refusal.code)
-    if kind is None or isinstance(refusal, Told):
+    if kind is None or isinstance(refusal, HttpError):
         return refusal
     problems = refusal.problems if isinstance(refusal, BundleRefused) else ()
     if not problems:
-        return Told(refusal.code, refusal.detail, kind, remedy=REMEDIES.get(refusal.code, ""))
+        return HttpError(refusal.code, refusal.detail, kind, remedy=REMEDIES.get(refusal.code, ""))
     places = tuple(_place(one) for one in problems)
-    return Told(refusal.code, "", kind, places, REMEDIES.get(refusal.code, ""))
+    return HttpError(refusal.code, "", kind, places, REMEDIES.get(refusal.code, ""))
 
 
-def _place(problem: Problem) -> Place:
+def _place(problem: Problem) -> ElementProblem:
     where = f"Bundle.{problem.place}.resource" if problem.place.startswith("entry[") else ""
     inside = problem.path.partition(".")[2] if where else problem.path
-    return Place(
+    return ElementProblem(
         ".".join(filter(None, (where, inside))), _REASONS.get(problem.code) or _reason(problem.reason)
     )
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 from aiohttp import hdrs, web
 
 from consilium.formats.fhir.strict_json import BYTE_ORDER_MARK, read_json
-from consilium.gateway.rest.outcomes import Told
+from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import JSON
 from consilium.gateway.writes.errors import TOO_LARGE
 from consilium.ingest.validation.bundle import JSON_DEPTH_MAX, LIMITS
@@ -41,8 +41,8 @@ async def body(request: web.Request, *media_types: str) -> bytes:
     return b"".join(parts).removeprefix(BYTE_ORDER_MARK)
 
 
-def _too_long() -> Told:
-    return Told("bundle.oversized", f"the body has more than {BODY_BYTES_MAX} bytes", TOO_LARGE)
+def _too_long() -> HttpError:
+    return HttpError("bundle.oversized", f"the body has more than {BODY_BYTES_MAX} bytes", TOO_LARGE)
 
 
 async def resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
@@ -61,7 +61,7 @@ async def parsed(raw: bytes) -> Any:
     return await asyncio.to_thread(read_json, raw, JSON_DEPTH_MAX, LIMITS.values_max)
 
 
-def wishes_back(request: web.Request) -> str:
+def preferred_return(request: web.Request) -> str:
     """Return the `Prefer: return` value: `minimal`, `representation` (the default) or `OperationOutcome`."""
     told = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
     found = [one.partition("=")[2].strip(' "') for one in told if one.strip().startswith("return")]

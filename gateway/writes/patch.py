@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import jsonpatch
 
-from consilium.gateway.rest.outcomes import Told
+from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.writes.errors import INVALID
 from consilium.gateway.writes.incoming import BODY_BYTES_MAX
@@ -49,7 +49,7 @@ def patched(value: Any, steps: Any, *, merges: bool = False) -> bytes:
             if isinstance(error, jsonpatch.JsonPatchTestFailed)
             else "a path does not exist"
         )
-        raise Told("gateway.not_patched", reason, INVALID) from None
+        raise HttpError("gateway.not_patched", reason, INVALID) from None
     except (jsonpatch.JsonPatchException, TypeError, ValueError, AttributeError):
         raise Refused("gateway.bad_request", "the body is not a valid JSON Patch") from None
     return _sound(made, value["resourceType"])
@@ -58,7 +58,7 @@ def patched(value: Any, steps: Any, *, merges: bool = False) -> bytes:
 def _sound(made: Any, kind: str) -> bytes:
     """Encode a patched resource, checking that its type is unchanged and its size is within the limit."""
     if not isinstance(made, dict) or made.get("resourceType") != kind:
-        raise Told("gateway.not_patched", f"the result is not a resource of type {kind}", INVALID)
+        raise HttpError("gateway.not_patched", f"the result is not a resource of type {kind}", INVALID)
     raw = encode(made)
     if len(raw) > BODY_BYTES_MAX:
         raise Refused("gateway.bad_request", f"the patched resource has more than {BODY_BYTES_MAX} bytes")

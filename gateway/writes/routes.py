@@ -17,20 +17,20 @@ from aiohttp import hdrs, web
 
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts
-from consilium.gateway.core.capability import Served
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ID, ROOT, base_of
-from consilium.gateway.rest.authentication import Askers, require_scope, who_asks
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
 from consilium.gateway.rest.bundles import raw as encoded
 from consilium.gateway.rest.outcomes import outcome_of
-from consilium.gateway.rest.responses import PRIVATE, answer, decode, http_date
+from consilium.gateway.rest.responses import PRIVATE, decode, fhir_response, http_date
 from consilium.gateway.writes import incoming
 from consilium.gateway.writes.bundles import Bundles
-from consilium.gateway.writes.changes import Brought, Changing, Done, require_own
-from consilium.gateway.writes.errors import told
-from consilium.gateway.writes.fresh import Fresh
+from consilium.gateway.writes.changes import IncomingResource, ResourceWriter, WriteResult, require_own
+from consilium.gateway.writes.errors import as_http_error
 from consilium.gateway.writes.patch import patched
-from consilium.ingest.queue.api import Road, Standing
+from consilium.gateway.writes.pending_writes import PendingWrites
+from consilium.ingest.queue.api import IngestionQueue, Standing
 from consilium.ledger.errors import Refused
 
 NOT_HERE: Final = frozenset(
@@ -40,16 +40,18 @@ NOT_HERE: Final = frozenset(
 WRITTEN: Final = sorted(definitions.resource_types() - NOT_HERE)
 _TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(NOT_HERE))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
 
-SERVED: Final = Served(
+SERVED: Final = DeclaredCapabilities(
     interactions={**dict.fromkeys(WRITTEN, ("create", "update", "patch")), "": ("transaction", "batch")},
     operations={name: {"anchor": "urn:consilium:operation:anchor"} for name in WRITTEN},
     details={name: {"conditionalCreate": True} for name in WRITTEN},
 )
 
 
-def routes(askers: Askers, charts: Charts, road: Road, fresh: Fresh) -> list[web.RouteDef]:
+def routes(
+    askers: TokenResolver, charts: Charts, road: IngestionQueue, fresh: PendingWrites
+) -> list[web.RouteDef]:
     """Return the write routes. Register them after the type-specific routes."""
-    writer = _Writer(askers, road, fresh, Changing(road, charts, fresh))
+    writer = _Writer(askers, road, fresh, ResourceWriter(road, charts, fresh))
     return [
         web.post(ROOT, writer.bundle),
         web.post(f"{ROOT}/{_TYPE}", writer.create),
@@ -60,7 +62,9 @@ def routes(askers: Askers, charts: Charts, road: Road, fresh: Fresh) -> list[web
 
 
 class _Writer:
-    def __init__(self, askers: Askers, road: Road, fresh: Fresh, changing: Changing) -> None:
+    def __init__(
+        self, askers: TokenResolver, road: IngestionQueue, fresh: PendingWrites, changing: ResourceWriter
+    ) -> None:
         self._askers = askers
         self._road = road
         self._fresh = fresh
@@ -88,14 +92,14 @@ class _Writer:
             raw = patched(
                 decode(before.entry.original), steps, merges=request.content_type in incoming.MERGES
             )
-            brought = Brought(kind, raw, await _strict(raw), base_of(request))
+            brought = IncomingResource(kind, raw, await _strict(raw), base_of(request))
             require_own(asker, brought)
             return await _answered(request, await self._changing.replace(asker, brought, before))
 
     async def bundle(self, request: web.Request) -> web.StreamResponse:
-        asker = await who_asks(request, self._askers)
+        asker = await authenticate_request(request, self._askers)
         raw, value = await _resource(request)
-        return await answer(request, await self._bundles.take(asker, raw, value, base_of(request)))
+        return await fhir_response(request, await self._bundles.take(asker, raw, value, base_of(request)))
 
     async def anchor(self, request: web.Request) -> web.StreamResponse:
         """Report whether the current version is on the ledger, and at which height."""
@@ -112,36 +116,36 @@ class _Writer:
         ]
         if kept is not None and kept.taken.height is not None:
             said.append({"name": "height", "valuePositiveInt": kept.taken.height})
-        return await answer(request, {"resourceType": "Parameters", "parameter": said})
+        return await fhir_response(request, {"resourceType": "Parameters", "parameter": said})
 
-    async def _who(self, request: web.Request, interaction: str) -> tuple[Asker, str]:
+    async def _who(self, request: web.Request, interaction: str) -> tuple[FhirRequester, str]:
         kind = request.match_info["type"]
-        asker = await who_asks(request, self._askers)
+        asker = await authenticate_request(request, self._askers)
         if kind not in definitions.resource_types():
             raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
         require_scope(asker, interaction, kind)
         return asker, kind
 
-    async def _brought(self, request: web.Request, kind: str) -> Brought:
+    async def _brought(self, request: web.Request, kind: str) -> IncomingResource:
         raw, value = await _resource(request)
-        return Brought(kind, raw, value, base_of(request), request.headers.get("If-None-Exist", ""))
+        return IncomingResource(kind, raw, value, base_of(request), request.headers.get("If-None-Exist", ""))
 
 
 async def _resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
     try:
         return await incoming.resource(request)
     except Refused as refusal:
-        raise told(refusal) from None
+        raise as_http_error(refusal) from None
 
 
 async def _strict(raw: bytes) -> Any:
     try:
         return await incoming.parsed(raw)
     except Refused as refusal:
-        raise told(refusal) from None
+        raise as_http_error(refusal) from None
 
 
-async def _answered(request: web.Request, done: Done) -> web.StreamResponse:
+async def _answered(request: web.Request, done: WriteResult) -> web.StreamResponse:
     """Build a write's response according to the Prefer header."""
     entry, base = done.entry, base_of(request)
     headers: dict[str, str] = {
@@ -149,14 +153,14 @@ async def _answered(request: web.Request, done: Done) -> web.StreamResponse:
         hdrs.LOCATION: f"{base}/{entry.type}/{entry.id}/_history/{entry.version}",
         hdrs.LAST_MODIFIED: http_date(entry.recorded_ms),
     }
-    wish = incoming.wishes_back(request)
+    wish = incoming.preferred_return(request)
     if wish == "minimal":
         return web.Response(status=done.status, headers={**headers, **PRIVATE})
     if wish == "representation":
-        return await answer(request, encoded(entry), status=done.status, headers=headers)
+        return await fhir_response(request, encoded(entry), status=done.status, headers=headers)
     told_ = outcome_of(
         "information",
         "informational",
         "The resource was saved and will be on the ledger shortly. Use $anchor to check.",
     )
-    return await answer(request, told_, status=done.status, headers=headers)
+    return await fhir_response(request, told_, status=done.status, headers=headers)

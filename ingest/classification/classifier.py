@@ -106,7 +106,7 @@ NOT_PART2: Final = Author()
 
 
 @dataclass(slots=True)
-class _Found:
+class _Evidence:
     """A resource's classification in progress. `firm` are the categories that do not rest on keywords alone."""
 
     reasons: list[Reason] = field(default_factory=list)
@@ -133,9 +133,9 @@ def classify(
 ) -> list[Classified]:
     """Classify one patient's resources together. `known` maps earlier resources' references to their categories."""
     table = table or network_table()
-    found = [_Found() for _ in resources]
+    found = [_Evidence() for _ in resources]
     for one, sourced in zip(found, resources, strict=True):
-        _look(one, sourced.resource, table)
+        _by_content(one, sourced.resource, table)
         _by_author(one, sourced.resource, table, author)
     _follow_links(found, resources, table, known or {})
     born = _birth(resources)
@@ -153,13 +153,13 @@ def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
 
 def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:
     """Return whether a resource's own security labels make it sensitive."""
-    found = _Found()
+    found = _Evidence()
     for label in _labels(resource):
         _label(found, label, table)
     return bool(found.classes) or found.confidentiality in _RESTRICTING
 
 
-def _settled(found: _Found) -> Classified:
+def _settled(found: _Evidence) -> Classified:
     classes = found.classes - {GENERAL}
     if not classes:
         found.add("default", [GENERAL], "no rule matched")
@@ -174,7 +174,7 @@ def _settled(found: _Found) -> Classified:
 # --- rules 1 to 4: the resource's content -----------------------------------------------------------------------------
 
 
-def _look(found: _Found, resource: Mapping[str, Any], table: Table) -> None:
+def _by_content(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     for label in _labels(resource):
         _label(found, label, table)
     kind = resource.get("resourceType")
@@ -189,7 +189,7 @@ def _look(found: _Found, resource: Mapping[str, Any], table: Table) -> None:
         found.add("confidentiality", [RESTRICTED], f"confidentiality {found.confidentiality}")
 
 
-def _words(found: _Found, resource: Mapping[str, Any], table: Table) -> None:
+def _words(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     kind = resource.get("resourceType")
     if kind in table.administrative or kind in _PERSONS:
         return
@@ -200,7 +200,7 @@ def _words(found: _Found, resource: Mapping[str, Any], table: Table) -> None:
                     found.add("word", [class_], word, firm=False)
 
 
-def _label(found: _Found, label: Mapping[str, Any], table: Table) -> None:
+def _label(found: _Evidence, label: Mapping[str, Any], table: Table) -> None:
     system, code = label.get("system"), label.get("code")
     if not isinstance(code, str) or system in table.indifferent:
         return
@@ -276,7 +276,7 @@ def authors_of(resource: Mapping[str, Any]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(found))
 
 
-def _by_author(found: _Found, resource: Mapping[str, Any], table: Table, author: Author) -> None:
+def _by_author(found: _Evidence, resource: Mapping[str, Any], table: Table, author: Author) -> None:
     if resource.get("resourceType") in table.administrative:
         return
     named = [
@@ -289,7 +289,7 @@ def _by_author(found: _Found, resource: Mapping[str, Any], table: Table, author:
 
 
 def _follow_links(
-    found: Sequence[_Found],
+    found: Sequence[_Evidence],
     resources: Sequence[Sourced],
     table: Table,
     known: Mapping[str, tuple[int, ...]],
@@ -306,11 +306,11 @@ def _follow_links(
         for one in found:
             for reference in one.links:
                 target = by_reference.get(reference)
-                if target is not None and _take(one, found[target], reference):
+                if target is not None and _inherit(one, found[target], reference):
                     changed = True
 
 
-def _take(found: _Found, other: _Found, reference: str) -> bool:
+def _inherit(found: _Evidence, other: _Evidence, reference: str) -> bool:
     """Inherit a linked resource's categories, keeping keyword-only ones tentative. Return whether any was new."""
     firm = other.firm - found.firm
     guessed = other.classes - other.firm - found.classes
@@ -330,7 +330,7 @@ def _birth(resources: Sequence[Sourced]) -> int | None:
     return None
 
 
-def _minor(found: _Found, resource: Mapping[str, Any], table: Table, born_ms: int | None) -> None:
+def _minor(found: _Evidence, resource: Mapping[str, Any], table: Table, born_ms: int | None) -> None:
     if table.minor is None or born_ms is None:
         return
     when = data_period(resource)
@@ -343,7 +343,7 @@ def _minor(found: _Found, resource: Mapping[str, Any], table: Table, born_ms: in
         found.add("minor", [ADOLESCENT], f"aged {years}", firm=bool(concerned & found.firm))
 
 
-def _free_text(found: _Found, resource: Mapping[str, Any], table: Table) -> None:
+def _free_text(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     kind = str(resource.get("resourceType"))
     if found.labelled or found.firm or kind in table.administrative or kind == _ALLERGY:
         return

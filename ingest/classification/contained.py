@@ -43,7 +43,7 @@ _container_in: Final = msgspec.json.Decoder(_Container)
 
 
 @dataclass(frozen=True, slots=True)
-class Freed:
+class ExtractedResource:
     """A resource extracted from a document, with its classification."""
 
     entry: Entry
@@ -51,7 +51,9 @@ class Freed:
     found: Classified
 
 
-def freed_from(entry: Entry, resource: Mapping[str, Any], found: Classified, table: Table) -> list[Freed]:
+def extract_contained(
+    entry: Entry, resource: Mapping[str, Any], found: Classified, table: Table
+) -> list[ExtractedResource]:
     """Extract the treatment-relevant resources from a sensitive document. Other entries give an empty list."""
     if found.classes == (GENERAL,) or not resource.get("contained") or not is_document(resource, table):
         return []
@@ -66,7 +68,7 @@ def freed_from(entry: Entry, resource: Mapping[str, Any], found: Classified, tab
     ]
 
 
-def _freed(entry: Entry, name: str, raw: bytes, table: Table) -> Freed:
+def _freed(entry: Entry, name: str, raw: bytes, table: Table) -> ExtractedResource:
     resource = json.loads(raw)
     alone = Entry(
         index=entry.index,
@@ -77,7 +79,7 @@ def _freed(entry: Entry, name: str, raw: bytes, table: Table) -> Freed:
         raw=raw,
     )
     (found,) = classify([Sourced(None, resource)], table)
-    return Freed(alone, resource, found)
+    return ExtractedResource(alone, resource, found)
 
 
 def _with_its_own(raw: bytes, name: str, raws: Mapping[str, bytes]) -> bytes:

@@ -31,7 +31,7 @@ _STANDING: Final = (None, "credential.unknown")
 _PRACTITIONERS: Final = ("Practitioner", "PractitionerRole")
 
 
-class Programs:
+class Part2Lookup:
     """Looks up Part 2 credentials on the ledger, caching the result for each identity."""
 
     def __init__(self, session: Session) -> None:

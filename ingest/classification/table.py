@@ -211,7 +211,7 @@ def read_table(raw: bytes) -> TableFile:
     if len(raw) > TABLE_BYTES_MAX:
         raise Refused("classification.bad_table", f"{len(raw)} bytes; the limit is {TABLE_BYTES_MAX}")
     try:
-        document = json.loads(raw.decode("utf-8-sig"), object_pairs_hook=_once)
+        document = json.loads(raw.decode("utf-8-sig"), object_pairs_hook=_unique_keys)
     except json.JSONDecodeError as error:
         where = f"line {error.lineno}, column {error.colno}"
         raise Refused("classification.bad_table", f"{where}: {error.msg}") from None
@@ -227,7 +227,7 @@ def read_table(raw: bytes) -> TableFile:
         raise Refused("classification.bad_table", f"{where}: {error}" if where else str(error)) from None
 
 
-def _once(members: list[tuple[str, Any]]) -> dict[str, Any]:
+def _unique_keys(members: list[tuple[str, Any]]) -> dict[str, Any]:
     """Build an object and reject duplicate keys, of which a decoder would silently keep the last."""
     found = dict(members)
     if len(found) < len(members):

@@ -62,7 +62,7 @@ class WordsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     exclusions: dict[str, list[str]]
 
 
-class Kind(Enum):
+class PhraseKind(Enum):
     """The role of a phrase in matching."""
 
     SPEAKS = auto()
@@ -82,14 +82,14 @@ class Phrase(NamedTuple):
 
     places: tuple[int, ...]
     near: bool
-    kind: Kind
+    kind: PhraseKind
     class_code: int
     language: str
 
 
-Found = Mapping[int, str]
+SlotMatches = Mapping[int, str]
 """Maps each slot that a word of the text can fill to the keyword that it matched."""
-NOTHING: Final[Found] = {}
+NOTHING: Final[SlotMatches] = {}
 
 
 class Lexicon:
@@ -114,11 +114,11 @@ class Lexicon:
         codes = {name: code for code, name in NAMES.items()}
         for name, by_language in listed.classes.items():
             for language, phrases in by_language.items():
-                self._add(phrases, Kind.SPEAKS, language, codes[name])
+                self._add(phrases, PhraseKind.SPEAKS, language, codes[name])
         others = {
-            Kind.ORDINARY: listed.ordinary,
-            Kind.DENIES: listed.denials,
-            Kind.EXCLUDES: listed.exclusions,
+            PhraseKind.ORDINARY: listed.ordinary,
+            PhraseKind.DENIES: listed.denials,
+            PhraseKind.EXCLUDES: listed.exclusions,
         }
         for kind, by_language in others.items():
             for language, phrases in by_language.items():
@@ -137,7 +137,7 @@ class Lexicon:
         """Return the multi-word phrases that start with a slot, keyed by their second slot."""
         return self._longer.get(first, {})
 
-    def _places_of(self, word: str) -> Found:
+    def _places_of(self, word: str) -> SlotMatches:
         """Return the slots that a word can fill."""
         folded = _folded(word)
         found = dict(self._exactly.get(word, NOTHING))
@@ -153,7 +153,7 @@ class Lexicon:
                     found.update(places)
         return found or NOTHING
 
-    def _add(self, phrases: list[str], kind: Kind, language: str, class_code: int = GENERAL) -> None:
+    def _add(self, phrases: list[str], kind: PhraseKind, language: str, class_code: int = GENERAL) -> None:
         for written in phrases:
             near = " & " in written
             for words in _spellings(written.replace(" & ", " ")):

@@ -21,10 +21,10 @@ from consilium.ingest.classification.word_list import (
     ANY_LANGUAGE,
     NOTHING,
     SMALL_WORDS,
-    Found,
-    Kind,
     Lexicon,
     Phrase,
+    PhraseKind,
+    SlotMatches,
     lexicon,
     without_accents,
 )
@@ -71,14 +71,14 @@ def _of_name(text: str) -> Mapping[int, str]:
 
 def _of_text(text: str) -> dict[int, str]:
     listed = _listed_words(text)
-    found: dict[Kind, list[Standing]] = {kind: [] for kind in Kind}
+    found: dict[PhraseKind, list[Standing]] = {kind: [] for kind in PhraseKind}
     for phrase, where in _phrases_found(listed, lexicon()):
         found[phrase.kind].append((phrase, where))
-    silent = {place for _, where in found[Kind.ORDINARY] for place in where}
-    if found[Kind.SPEAKS] and (found[Kind.DENIES] or found[Kind.EXCLUDES]):
+    silent = {place for _, where in found[PhraseKind.ORDINARY] for place in where}
+    if found[PhraseKind.SPEAKS] and (found[PhraseKind.DENIES] or found[PhraseKind.EXCLUDES]):
         silent |= _denied(found, listed, is_form=bool(_FORM.search(text)))
     classes: dict[int, str] = {}
-    for phrase, where in found[Kind.SPEAKS]:
+    for phrase, where in found[PhraseKind.SPEAKS]:
         if phrase.class_code not in classes and silent.isdisjoint(where):
             classes[phrase.class_code] = " ".join(where.values())
     return classes
@@ -91,25 +91,25 @@ Standing = tuple[Phrase, dict[int, str]]
 class _Listed(NamedTuple):
     """A tokenised text: keyword matches by position, the positions of clause ends, and the positions of "or"."""
 
-    words: dict[int, Found]
+    words: dict[int, SlotMatches]
     ends: set[int]
     ors: set[int]
 
 
-def _denied(found: Mapping[Kind, list[Standing]], listed: _Listed, *, is_form: bool) -> set[int]:
+def _denied(found: Mapping[PhraseKind, list[Standing]], listed: _Listed, *, is_form: bool) -> set[int]:
     """Return the positions of negated phrases.
 
     A denial negates the next phrase, and phrases that overlap it or follow it after "or", if the phrase ends the
     clause. An exclusion negates the phrase directly before it, if the exclusion ends the clause.
     """
     reached: dict[int, set[str]] = {}
-    for phrase, where in () if is_form else found[Kind.DENIES]:
+    for phrase, where in () if is_form else found[PhraseKind.DENIES]:
         if max(where) + 1 not in listed.ends:
             reached.setdefault(max(where) + 1, set()).add(phrase.language)
-    excluded = {min(where) for _, where in found[Kind.EXCLUDES] if max(where) + 1 in listed.ends}
+    excluded = {min(where) for _, where in found[PhraseKind.EXCLUDES] if max(where) + 1 in listed.ends}
     closing = listed.ends | listed.ors
     denied: set[int] = set()
-    for phrase, where in sorted(found[Kind.SPEAKS], key=lambda one: min(one[1])):
+    for phrase, where in sorted(found[PhraseKind.SPEAKS], key=lambda one: min(one[1])):
         first, after = min(where), max(where) + 1
         places = range(first, after)
         if (
@@ -192,7 +192,7 @@ def _phrases_found(listed: _Listed, phrases: Lexicon) -> Iterator[tuple[Phrase, 
             for other in around if longer else ():
                 for second in longer.keys() & words[other].keys():
                     for phrase in longer[second]:
-                        where = _standing(phrase, at, other, words)
+                        where = _locate_phrase(phrase, at, other, words)
                         if where and not (
                             _is_close_ordinary(phrase) and ends.intersection(range(at + 1, max(where) + 1))
                         ):
@@ -201,10 +201,10 @@ def _phrases_found(listed: _Listed, phrases: Lexicon) -> Iterator[tuple[Phrase, 
 
 def _is_close_ordinary(phrase: Phrase) -> bool:
     """Return whether a comma breaks this phrase: "depression, cardiac failure" is not "cardiac depression"."""
-    return phrase.kind is not Kind.SPEAKS and not phrase.near
+    return phrase.kind is not PhraseKind.SPEAKS and not phrase.near
 
 
-def _standing(phrase: Phrase, at: int, other: int, words: Mapping[int, Found]) -> dict[int, str]:
+def _locate_phrase(phrase: Phrase, at: int, other: int, words: Mapping[int, SlotMatches]) -> dict[int, str]:
     """Locate all words of a phrase, given its first two. One compound word can fill two slots of a `near` phrase."""
     if not phrase.near and other != at + 1:
         return {}

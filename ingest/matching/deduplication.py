@@ -27,7 +27,7 @@ from consilium.client.operations.records.copies import as_written, in_one_form
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session, new_id
 from consilium.contracts.records import records
-from consilium.ingest.matching.journal import IntakeJournal, Recorded
+from consilium.ingest.matching.journal import IntakeJournal, RecordFingerprint
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.periods import moment
 from consilium.ledger.crypto import Tag
@@ -46,7 +46,7 @@ _JUST_RECORD: Final = Condition()
 
 
 @dataclass(slots=True)
-class Recognised:
+class DeduplicationResult:
     """The result of deduplication: the payloads to record, and counts of those skipped.
 
     `corrected` maps each new version to the record that it replaces. `same` maps a skipped payload's id to the
@@ -54,7 +54,7 @@ class Recognised:
     """
 
     payloads: list[Payload]
-    noted: list[Recorded]
+    noted: list[RecordFingerprint]
     corrected: dict[bytes, bytes]
     known: int = 0
     older: int = 0
@@ -62,12 +62,12 @@ class Recognised:
     alike: int = 0
     same: dict[bytes, bytes] = field(default_factory=dict)
 
-    def leave_out(self, payload: Payload, known: Recorded) -> None:
+    def leave_out(self, payload: Payload, known: RecordFingerprint) -> None:
         """Skip a payload as a duplicate of `known`."""
         self.known += 1
         self.stands_as(payload, known)
 
-    def stands_as(self, payload: Payload, known: Recorded) -> None:
+    def stands_as(self, payload: Payload, known: RecordFingerprint) -> None:
         """Map the payload's id to the existing record."""
         if payload.record is not None:
             self.same[payload.record] = known.record
@@ -92,7 +92,7 @@ class Recognised:
         return tuple(told)
 
 
-class Recognising:
+class RecordDeduplicator:
     """Deduplicates one institution's imports. Raises Refused `records.journal_unusable`."""
 
     def __init__(self, session: Session, journal: IntakeJournal) -> None:
@@ -106,7 +106,7 @@ class Recognising:
         conditions: Sequence[Condition | None] = (),
         *,
         again: bool = False,
-    ) -> Recognised:
+    ) -> DeduplicationResult:
         """Select the payloads to record, or all of them if `again` is set. Raises Refused `bundle.condition_failed`.
 
         `conditions` apply to the first payloads, in order.
@@ -154,22 +154,22 @@ class Recognising:
 
     def _sort(
         self, patient: bytes, payloads: Sequence[Payload], conditions: Sequence[Condition | None], again: bool
-    ) -> Recognised:
+    ) -> DeduplicationResult:
         before = self._journal.recorded(patient)
-        by_name: dict[bytes, list[Recorded]] = {}
-        by_identifier: dict[bytes, dict[bytes, Recorded]] = {}
+        by_name: dict[bytes, list[RecordFingerprint]] = {}
+        by_identifier: dict[bytes, dict[bytes, RecordFingerprint]] = {}
         contents = {one.content: one for one in before}
         for one in before:
             by_name.setdefault(one.name, []).append(one)
             for mark in one.identifiers:
                 by_identifier.setdefault(mark, {})[one.name] = one
         secret = _SECRET.digest(self._session.wallet.root, patient)
-        found = Recognised([], [], {})
-        beside: dict[bytes, Recorded] = {}
+        found = DeduplicationResult([], [], {})
+        beside: dict[bytes, RecordFingerprint] = {}
         for place, payload in enumerate(payloads):
             asked = (conditions[place] if place < len(conditions) else None) or _JUST_RECORD
             kind, resource = payload.header.resource_type, _value(payload.raw)
-            new = Recorded(
+            new = RecordFingerprint(
                 payload.record or new_id(),
                 _mark(secret, b"name", _name(payload, resource)),
                 _mark(secret, b"content", _content(resource)),
@@ -220,10 +220,10 @@ class Recognising:
     def _is_new(
         self,
         payload: Payload,
-        new: Recorded,
-        versions: Sequence[Recorded],
-        contents: Mapping[bytes, Recorded],
-        found: Recognised,
+        new: RecordFingerprint,
+        versions: Sequence[RecordFingerprint],
+        contents: Mapping[bytes, RecordFingerprint],
+        found: DeduplicationResult,
         *,
         is_lasting: bool,
         has_id: bool,
@@ -275,7 +275,7 @@ def _is_erased(patient: bytes, record: bytes, state: StateReader) -> bool | None
     return records.is_erased(state, known)
 
 
-def _name_here(before: Sequence[Recorded], record: bytes) -> bytes | None:
+def _name_here(before: Sequence[RecordFingerprint], record: bytes) -> bytes | None:
     """Return the hashed name of the record with this ledger id, or None."""
     return next((one.name for one in before if one.record == record), None)
 

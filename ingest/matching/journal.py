@@ -59,7 +59,7 @@ CREATE INDEX IF NOT EXISTS number_identity ON number (identity);
 """
 
 
-class Noted(NamedTuple):
+class StartedImport(NamedTuple):
     """A started import: its bundle and patient ids (16 bytes each), and whether it finished.
 
     `closing` is the signed transaction that completes the bundle, or None if it is unsent or the import finished.
@@ -71,7 +71,7 @@ class Noted(NamedTuple):
     closing: bytes | None = None
 
 
-class Recorded(NamedTuple):
+class RecordFingerprint(NamedTuple):
     """A record's fingerprint for deduplication: keyed hashes of its name, content, version and identifiers.
 
     `marks` concatenates the identifier hashes. `updated_ms` is 0 if the source gave no time.
@@ -186,17 +186,21 @@ class IntakeJournal:
                 "INSERT OR IGNORE INTO class_mark VALUES (?, ?)", [(identity, one) for one in marks]
             )
 
-    def recorded(self, identity: bytes) -> list[Recorded]:
+    def recorded(self, identity: bytes) -> list[RecordFingerprint]:
         """Return the fingerprints of an account's records from finished imports, oldest first."""
         asked = (
             "SELECT record, name, content, version, updated_ms, identifiers FROM recorded JOIN import USING (bundle) "
             "WHERE recorded.identity = ? AND done = 1 ORDER BY recorded.rowid"
         )
         with self._open() as journal:
-            return [Recorded(*row) for row in journal.execute(asked, (identity,))]
+            return [RecordFingerprint(*row) for row in journal.execute(asked, (identity,))]
 
     def note_recorded(
-        self, identity: bytes, bundle: bytes, noted: Iterable[Recorded], outdated: Mapping[bytes, bytes]
+        self,
+        identity: bytes,
+        bundle: bytes,
+        noted: Iterable[RecordFingerprint],
+        outdated: Mapping[bytes, bytes],
     ) -> None:
         """Durably store a bundle's fingerprints and version replacements.
 
@@ -249,14 +253,14 @@ class IntakeJournal:
             journal.execute("VACUUM")
         return count
 
-    def imports(self, file: bytes) -> list[Noted]:
+    def imports(self, file: bytes) -> list[StartedImport]:
         """Return the started imports of a file, given its SHA-256."""
         with self._open() as journal:
             rows = journal.execute(
                 "SELECT bundle, identity, done, raw FROM import LEFT JOIN closing USING (bundle) WHERE file = ?",
                 (file,),
             )
-            return [Noted(bundle, identity, bool(done), raw) for bundle, identity, done, raw in rows]
+            return [StartedImport(bundle, identity, bool(done), raw) for bundle, identity, done, raw in rows]
 
     def begin(self, file: bytes, patient: bytes, bundle: bytes) -> None:
         """Durably record the start of an import."""

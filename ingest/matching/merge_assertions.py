@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.readers.reader import Claim
+from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.validation.patient_identifiers import says_who
 
 SAID: Final = {
@@ -31,7 +31,9 @@ def accounts(
     )
 
 
-def command(claim: Claim, sides: Sequence[Sequence[bytes]], node: str, patients: Path | None) -> str | None:
+def command(
+    claim: MergeAssertion, sides: Sequence[Sequence[bytes]], node: str, patients: Path | None
+) -> str | None:
     """Return the command that applies an assertion, or None unless each side is exactly one distinct account.
 
     `node` is the node's folder, and `patients` is the folder of patient wallets.
@@ -50,7 +52,7 @@ def command(claim: Claim, sides: Sequence[Sequence[bytes]], node: str, patients:
     return f"consilium records move RECORD {shlex.join(['--account', mine, '--node', node])}"
 
 
-def told(claim: Claim, sides: Sequence[Sequence[bytes]], typed: str | None) -> str:
+def describe_action(claim: MergeAssertion, sides: Sequence[Sequence[bytes]], typed: str | None) -> str:
     """Return a sentence that tells the operator what to do. `typed` is the command, if there is one."""
     mine, theirs = (", ".join(one.hex() for one in side) for side in sides)
     if not mine or not theirs:

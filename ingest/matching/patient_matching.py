@@ -29,9 +29,9 @@ from consilium.ingest.validation.demographics import (
     something_agrees,
 )
 from consilium.ingest.validation.patient_identifiers import (
+    LegacyKey,
+    PatientIdentifiers,
     PatientKey,
-    ReleasedKey,
-    Said,
     document_key,
     says_who,
 )
@@ -68,7 +68,7 @@ class Wallets(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Word:
+class OperatorChoice:
     """The operator's instruction: use this account (16 bytes), create a new patient, or accept differences for
     `reason`.
     """
@@ -83,7 +83,7 @@ class Word:
 
 
 @dataclass(frozen=True, slots=True)
-class Owner:
+class MatchedPatient:
     """A file's matched patient, with warnings. `known.identity` is empty until the account is created."""
 
     known: KnownPerson
@@ -92,11 +92,11 @@ class Owner:
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _Candidate:
     """A file with its Patient resource and identifiers."""
 
     file: Document
-    said: Said
+    said: PatientIdentifiers
     patient: Mapping[str, Any]
 
     def traits(self, known: Traits | None) -> Traits:
@@ -108,29 +108,33 @@ class _Asked:
         return Confirmation(self.file.sha256, ", ".join(differing), reason, wall_ms())
 
 
-class Whose:
+class PatientMatcher:
     """Matches the files of one import run to patients. Methods block on disk I/O."""
 
     def __init__(
-        self, wallets: Wallets, journal: IntakeJournal, systems: Iterable[str] = (), word: Word | None = None
+        self,
+        wallets: Wallets,
+        journal: IntakeJournal,
+        systems: Iterable[str] = (),
+        word: OperatorChoice | None = None,
     ) -> None:
         self._wallets = wallets
         self._journal = journal
         self._systems = tuple(systems)
-        self._word = word or Word()
+        self._word = word or OperatorChoice()
         self._found: dict[PatientKey, bytes | None] = {}
         self._people: dict[PatientKey, KnownPerson] = {}
         """The patients seen in this run, by main key."""
         self._names: dict[PatientKey, dict[PatientKey, None]] = {}
         """Maps each key to the main keys of the patients that have it."""
-        self._owners: dict[bytes, Owner] = {}
+        self._owners: dict[bytes, MatchedPatient] = {}
 
     @property
     def named(self) -> bool:
         """Whether the operator specified the account."""
         return self._word.patient is not None
 
-    def owner(self, file: Document) -> Owner:
+    def owner(self, file: Document) -> MatchedPatient:
         """Return the file's patient.
 
         Raises:
@@ -158,11 +162,11 @@ class Whose:
 
     # --- matching -----------------------------------------------------------------------------------------------------
 
-    def _decide(self, file: Document) -> Owner:
+    def _decide(self, file: Document) -> MatchedPatient:
         entry = file.bundle.patient
         patient = json.loads(entry.raw)
         said = says_who(patient, entry.full_url, self._systems)
-        asked = _Asked(file, said, patient)
+        asked = _Candidate(file, said, patient)
         if self._word.patient is not None:
             return self._named(asked, self._word.patient)
         by_number = self._by_number(said)
@@ -170,7 +174,7 @@ class Whose:
             return self._new(asked, taken=bool(by_number))
         return self._same_file(asked) or self._numbered(asked, by_number) or self._released(asked)
 
-    def _named(self, asked: _Asked, identity: bytes) -> Owner:
+    def _named(self, asked: _Candidate, identity: bytes) -> MatchedPatient:
         """Check the file against the account that the operator specified."""
         known = self._known(identity)
         found = {one.identity for key in asked.said.keys for one in self._journal.known_by(key)} - {identity}
@@ -204,7 +208,7 @@ class Whose:
             return replace(owner, notes=(*owner.notes, note))
         return owner
 
-    def _same_file(self, asked: _Asked) -> Owner | None:
+    def _same_file(self, asked: _Candidate) -> MatchedPatient | None:
         """Match the account for which the identical file was imported before."""
         for noted in self._journal.imports(asked.file.sha256):
             known = self._known(noted.patient)
@@ -217,7 +221,7 @@ class Whose:
                 raise _elsewhere([noted.patient])
         return None
 
-    def _numbered(self, asked: _Asked, found: Sequence[KnownPerson]) -> Owner | None:
+    def _numbered(self, asked: _Candidate, found: Sequence[KnownPerson]) -> MatchedPatient | None:
         """Match the account that has one of the file's medical record numbers."""
         if not found:
             return None
@@ -241,7 +245,7 @@ class Whose:
         differing = () if known.traits is None else differences(known.traits, asked.traits(known.traits))
         return self._accept(asked, known, differing, refused=len(differing) > DIFFERENCES_MAX)
 
-    def _released(self, asked: _Asked) -> Owner:
+    def _released(self, asked: _Candidate) -> MatchedPatient:
         """Match an account that release 499cb9f keyed by a non-unique identifier, or else create a new patient.
 
         The match must be certain or confirmed by the operator.
@@ -273,25 +277,25 @@ class Whose:
         opened = self._new(asked, taken=False)
         return replace(opened, notes=(*notes, *opened.notes))
 
-    def _new(self, asked: _Asked, *, taken: bool) -> Owner:
+    def _new(self, asked: _Candidate, *, taken: bool) -> MatchedPatient:
         """Treat the file's patient as new."""
         key = self._name(asked, taken=taken)
         known = KnownPerson(self._wallet(key) or b"", key, asked.said.all, asked.traits(None))
-        return Owner(known, () if asked.said.keys else (NO_NUMBER,))
+        return MatchedPatient(known, () if asked.said.keys else (NO_NUMBER,))
 
-    def _name(self, asked: _Asked, *, taken: bool) -> PatientKey:
+    def _name(self, asked: _Candidate, *, taken: bool) -> PatientKey:
         """Choose a new account's key: its best record number, or the file's hash if there is none or it is taken."""
         return asked.said.keys[0] if asked.said.keys and not taken else document_key(asked.file.sha256)
 
     def _accept(
         self,
-        asked: _Asked,
+        asked: _Candidate,
         known: KnownPerson,
         differing: Sequence[str],
         *,
         refused: bool,
         named: bool = False,
-    ) -> Owner:
+    ) -> MatchedPatient:
         """Accept a match with its differences.
 
         If `refused` is set, raise an error unless the operator confirmed it.
@@ -306,17 +310,17 @@ class Whose:
                 f"{_told(differing)} what is known of {account}: check that it is the same person, and "
                 'confirm with --confirm-person "HOW YOU KNOW"'
             )
-            return Owner(known, (note,))
+            return MatchedPatient(known, (note,))
         told = asked.traits(known.traits)
         learnt = known._replace(
             numbers=tuple(dict.fromkeys((*known.numbers, *asked.said.all))),
             traits=told if known.traits is None else joined(known.traits, told),
         )
-        return Owner(learnt, (), asked.confirmed(differing, reason) if differing else None)
+        return MatchedPatient(learnt, (), asked.confirmed(differing, reason) if differing else None)
 
     # --- lookups ------------------------------------------------------------------------------------------------------
 
-    def _by_number(self, said: Said) -> list[KnownPerson]:
+    def _by_number(self, said: PatientIdentifiers) -> list[KnownPerson]:
         """Return the patients with one of the current record numbers, or failing that, a former one."""
         for numbers in (said.numbers, said.former):
             found = {one.identity or one.person: one for number in numbers for one in self._with(number.key)}
@@ -324,7 +328,7 @@ class Whose:
                 return list(found.values())
         return []
 
-    def _by_released(self, said: Said) -> list[tuple[ReleasedKey, KnownPerson]]:
+    def _by_released(self, said: PatientIdentifiers) -> list[tuple[LegacyKey, KnownPerson]]:
         """Return the local accounts that release 499cb9f may have created for this patient, most reliable first."""
         return [
             (released, known)
@@ -358,7 +362,7 @@ class Whose:
         return self._found[key]
 
 
-def _other_number(known: KnownPerson, said: Said) -> bool:
+def _other_number(known: KnownPerson, said: PatientIdentifiers) -> bool:
     """Return whether the patient and the file have different numbers in the same identifier system."""
     for system in {number.system for number in said.numbers} - {""}:
         theirs = {number.key for number in known.numbers if number.system == system}

@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 from typing import Final
 
-from consilium.ingest.intake import AccountElsewhere, FolderAccounts, wallet_path
+from consilium.ingest.intake import ExternalAccount, FolderAccounts, wallet_path
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
@@ -48,11 +48,11 @@ class Accounts:
             raise Refused("receiving.unknown_patient")
         return self._opened(self._folder).patient(key).identity
 
-    def of(self, identity: bytes) -> FolderAccounts | AccountElsewhere:
+    def of(self, identity: bytes) -> FolderAccounts | ExternalAccount:
         """Return the wallet source for an account, local or external. Raises Refused `wallet.*`."""
         path = None if self._folder is None else next(self._folder.glob(f"{identity.hex()}-*.wallet"), None)
         if self._folder is None or path is None:
-            return AccountElsewhere(identity)
+            return ExternalAccount(identity)
         return self._opened(self._folder).at(path)
 
     def _opened(self, folder: Path) -> FolderAccounts:

@@ -37,7 +37,7 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
-class Delivery:
+class IngestionBatch:
     """A batch of changes that is accepted atomically.
 
     A resource's patient must be in this batch, in an earlier one from the same source, or referenced by ledger id
@@ -64,7 +64,7 @@ class Standing(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class AcceptedBatch:
     """An accepted batch and its status.
 
     `records` has each change's ledger id, or None if the change was ignored. `height` is the anchoring block, and
@@ -79,7 +79,7 @@ class Taken:
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class AcceptedRecord:
     """An accepted record in the chart of `patient`.
 
     `record` is its ledger id, which differs from the requested one for a duplicate. `resource` and `recorder`
@@ -88,15 +88,15 @@ class Kept:
 
     patient: bytes
     record: bytes
-    taken: Taken
+    taken: AcceptedBatch
     resource: bytes | None = None
     recorder: bytes = b""
 
 
-class Road(Protocol):
+class IngestionQueue(Protocol):
     """The ingestion pipeline's interface."""
 
-    async def take(self, delivery: Delivery) -> Taken:
+    async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
         """Validate a batch and store it durably.
 
         Raises:
@@ -104,14 +104,14 @@ class Road(Protocol):
         """
         ...
 
-    async def standing(self, key: bytes) -> Taken | None:
+    async def standing(self, key: bytes) -> AcceptedBatch | None:
         """Return a batch's status, or None if it is unknown or has been pruned."""
         ...
 
-    async def settled(self, key: bytes) -> Taken | None:
+    async def settled(self, key: bytes) -> AcceptedBatch | None:
         """Wait until a batch is recorded or rejected, and return its status. The caller must set a timeout."""
         ...
 
-    async def find(self, record: bytes) -> Kept | None:
+    async def find(self, record: bytes) -> AcceptedRecord | None:
         """Return the accepted record with this id, or None."""
         ...

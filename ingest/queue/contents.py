@@ -62,7 +62,7 @@ class Person(msgspec.Struct, frozen=True, array_like=True):
     full_url: str | None
 
 
-class Sealing:
+class QueueCipher:
     """Encrypts and hashes queue data with a key derived from the wallet's root, which survives signing key rotation."""
 
     def __init__(self, institution: Wallet) -> None:

@@ -52,7 +52,7 @@ class InboxFile:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._lock, self._reading = threading.Lock(), threading.Lock()
-        with self._told():
+        with self._mapped_errors():
             path.touch(INBOX_MODE)
             self._table = _connected(path)
             self._table.executescript(_TABLES)
@@ -68,13 +68,13 @@ class InboxFile:
     @contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:
         """Yield the read connection."""
-        with self._reading, self._told():
+        with self._reading, self._mapped_errors():
             yield self._read_table
 
     @contextmanager
     def writing(self) -> Iterator[sqlite3.Connection]:
         """Yield the write connection inside a transaction, which is durable when the block ends."""
-        with self._lock, self._told():
+        with self._lock, self._mapped_errors():
             self._table.execute("BEGIN IMMEDIATE")  # Another process may also be writing.
             try:
                 yield self._table
@@ -85,13 +85,13 @@ class InboxFile:
 
     def scrub(self) -> None:
         """Truncate the write-ahead log, which may still hold deleted data."""
-        with self._lock, self._told():
+        with self._lock, self._mapped_errors():
             is_busy, _, _ = self._table.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
         if is_busy:
             raise Refused("receiving.unusable", f"{self._path}: other readers are blocking the checkpoint")
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _mapped_errors(self) -> Iterator[None]:
         try:
             yield
         except sqlite3.Error as error:

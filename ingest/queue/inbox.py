@@ -23,14 +23,14 @@ RECORD_BYTES: Final = 16
 _NONE: Final = bytes(RECORD_BYTES)
 
 
-class Known(NamedTuple):
+class QueuedPatient(NamedTuple):
     """A known patient: their account and encrypted Patient resource, which is empty after erasure."""
 
     identity: bytes
     sealed: bytes
 
 
-class Named(NamedTuple):
+class ReferenceMapping(NamedTuple):
     """Maps a hashed source reference (None if there is none) to a patient and an assigned record id."""
 
     mark: bytes | None
@@ -44,8 +44,8 @@ class Row(NamedTuple):
     key: bytes
     records: Sequence[bytes | None]
     shares: Sequence[tuple[bytes, bytes]]
-    people: Sequence[Known]
-    names: Sequence[Named]
+    people: Sequence[QueuedPatient]
+    names: Sequence[ReferenceMapping]
 
 
 class State(NamedTuple):
@@ -132,7 +132,7 @@ class Inbox:
         with self._file.reading() as table:
             return _state(table, key)
 
-    def called(self, marks: Collection[bytes]) -> dict[bytes, tuple[Known, bytes]]:
+    def called(self, marks: Collection[bytes]) -> dict[bytes, tuple[QueuedPatient, bytes]]:
         """Map each known hashed reference to its patient and current record id."""
         asked = (
             "SELECT identity, sealed, coalesce(stands, name.record) FROM name JOIN person ON name.person = identity "
@@ -140,7 +140,7 @@ class Inbox:
         )
         with self._file.reading() as table:
             rows = {one: table.execute(asked, (one,)).fetchone() for one in marks}
-        return {mark: (Known(*row[:2]), row[2]) for mark, row in rows.items() if row is not None}
+        return {mark: (QueuedPatient(*row[:2]), row[2]) for mark, row in rows.items() if row is not None}
 
     def is_erased(self, identity: bytes, numbers: Iterable[bytes]) -> bool:
         """Return whether an account was erased or, without an account, whether a hashed record number is blocked."""

@@ -17,9 +17,9 @@ from consilium.contracts.people import identity as identities
 from consilium.contracts.records import tombstones
 from consilium.ingest import enrolment
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
-from consilium.ingest.matching.patient_matching import Whose, Word
+from consilium.ingest.matching.patient_matching import OperatorChoice, PatientMatcher
 from consilium.ingest.queue.accounts import Accounts
-from consilium.ingest.queue.contents import Person, Sealing
+from consilium.ingest.queue.contents import Person, QueueCipher
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.readers import reference_names
 from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
@@ -32,7 +32,7 @@ _ACCOUNT: Final = re.compile(r"(?:.*/)?Patient/(?P<id>[0-9a-f]{32})")
 
 
 @dataclass(frozen=True, slots=True)
-class Theirs:
+class ResolvedPatient:
     """A resolved patient: their account and latest Patient resource."""
 
     identity: bytes
@@ -41,7 +41,7 @@ class Theirs:
 
 @dataclass(frozen=True, slots=True)
 class _Document:
-    """A batch's records in the form that `Whose` expects of a file."""
+    """A batch's records in the form that `PatientMatcher` expects of a file."""
 
     bundle: Bundle
     sha256: bytes
@@ -55,14 +55,14 @@ def document(person: Person, entries: Sequence[Entry] = (), digest: bytes | None
     return _Document(Bundle(tuple(entries), -1, key, sum(len(one.raw) for one in entries), beside), digest)
 
 
-class People:
+class PatientResolver:
     """Resolves patient references and matches incoming Patient resources to accounts."""
 
     def __init__(
         self,
         session: Session,
         inbox: Inbox,
-        sealing: Sealing,
+        sealing: QueueCipher,
         accounts: Accounts,
         journal: IntakeJournal,
         systems: Iterable[str],
@@ -83,7 +83,7 @@ class People:
         """Return the keyed hash of a source's reference."""
         return mark_of(self._sealing, source, name)
 
-    async def called(self, source: str, named: Iterable[str]) -> dict[str, Theirs]:
+    async def called(self, source: str, named: Iterable[str]) -> dict[str, ResolvedPatient]:
         """Resolve patient references from the source's earlier batches or from the ledger.
 
         Raises:
@@ -97,7 +97,7 @@ class People:
                 people[name] = _nameless(bytes.fromhex(account["id"]))
         return people
 
-    def at_hand(self, source: str, named: Iterable[str]) -> dict[str, Theirs]:
+    def at_hand(self, source: str, named: Iterable[str]) -> dict[str, ResolvedPatient]:
         """Resolve patient references like `called`, using only local data. Blocks on disk I/O."""
         marks = {name: self.mark(source, name) for name in named}
         found = self._inbox.called(marks.values())
@@ -107,7 +107,7 @@ class People:
                 known, _ = found[mark]
                 if not known.sealed:
                     raise Refused("erasure.erased", "the patient")
-                people[name] = Theirs(known.identity, self._person(known.sealed))
+                people[name] = ResolvedPatient(known.identity, self._person(known.sealed))
             elif (account := _ACCOUNT.fullmatch(name)) is not None:
                 identity = bytes.fromhex(account["id"])
                 if self._inbox.is_erased(identity, ()):
@@ -129,7 +129,7 @@ class People:
         self._sound.add(identity)
         return True
 
-    async def met(self, person: Person, before: Theirs | None) -> Theirs:
+    async def met(self, person: Person, before: ResolvedPatient | None) -> ResolvedPatient:
         """Match a Patient resource to an account, creating one if needed. `before` is its earlier match, if any.
 
         Raises:
@@ -137,16 +137,16 @@ class People:
         """
         if before is not None and before.person == person:
             return before
-        return Theirs(await asyncio.to_thread(self._met, person, before), person)
+        return ResolvedPatient(await asyncio.to_thread(self._met, person, before), person)
 
-    def _met(self, person: Person, before: Theirs | None) -> bytes:
+    def _met(self, person: Person, before: ResolvedPatient | None) -> bytes:
         with self._meeting:
             return self._owner(person, before)
 
-    def _owner(self, person: Person, before: Theirs | None) -> bytes:
+    def _owner(self, person: Person, before: ResolvedPatient | None) -> bytes:
         wallets = self._accounts if before is None else _Named(before.identity)
-        word = Word(None if before is None else before.identity)
-        whose, told = Whose(wallets, self._journal, self._systems, word), document(person)
+        word = OperatorChoice(None if before is None else before.identity)
+        whose, told = PatientMatcher(wallets, self._journal, self._systems, word), document(person)
         owner = whose.owner(told)
         numbers = map(self._sealing.number, keys_of(owner.known))
         if self._inbox.is_erased(owner.known.identity, numbers):
@@ -156,7 +156,7 @@ class People:
         return identity
 
 
-def mark_of(sealing: Sealing, source: str, name: str) -> bytes:
+def mark_of(sealing: QueueCipher, source: str, name: str) -> bytes:
     """Return the keyed hash of a source's reference."""
     return sealing.mark("name", address(source, name) or f"{source} {name}")
 
@@ -166,10 +166,10 @@ def keys_of(known: KnownPerson) -> list[PatientKey]:
     return [known.person, *(number.key for number in known.numbers)]
 
 
-def _nameless(identity: bytes) -> Theirs:
+def _nameless(identity: bytes) -> ResolvedPatient:
     """Return a patient with a minimal Patient resource that has only the account id."""
     said = json.dumps({"resourceType": "Patient", "id": identity.hex()}).encode()
-    return Theirs(identity, Person(said, None))
+    return ResolvedPatient(identity, Person(said, None))
 
 
 class _Named:

@@ -20,18 +20,18 @@ import msgspec
 import structlog
 
 from consilium.client.session import Session
-from consilium.ingest.queue.api import Delivery, Kept, Standing, Taken
-from consilium.ingest.queue.contents import Sealing, Share
+from consilium.ingest.queue.api import AcceptedBatch, AcceptedRecord, IngestionBatch, Standing
+from consilium.ingest.queue.contents import QueueCipher, Share
 from consilium.ingest.queue.inbox import Inbox, Row, State
-from consilium.ingest.queue.recorder import Arrived, Recording
-from consilium.ingest.queue.splitter import Sorting
-from consilium.ingest.queue.withdrawals import Withdrawing
+from consilium.ingest.queue.recorder import QueueRecorder, RecordingProgress
+from consilium.ingest.queue.splitter import BatchSplitter
+from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.locks import folder_lock
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.threads import own_threads
-from consilium.runtime.transient_errors import is_away
+from consilium.runtime.transient_errors import is_transient_error
 
 AT_ONCE_MAX: Final = 8
 """The number of patients whose records are submitted concurrently."""
@@ -81,16 +81,16 @@ class Recorders:
         return self._known.pop(identity, None) is not None
 
 
-class Receiving:
-    """Implements `Road`. Any process can accept batches, but only the one that holds `lock` records them."""
+class IngestionPipeline:
+    """Implements `IngestionQueue`. Any process can accept batches, but only the one that holds `lock` records them."""
 
     def __init__(
         self,
         inbox: Inbox,
-        sealing: Sealing,
-        sorting: Sorting,
-        recording: Recording,
-        withdrawing: Withdrawing,
+        sealing: QueueCipher,
+        sorting: BatchSplitter,
+        recording: QueueRecorder,
+        withdrawing: RecordWithdrawer,
         recorders: Recorders,
         lock: Path,
     ) -> None:
@@ -117,7 +117,7 @@ class Receiving:
 
     # --- enqueuing ----------------------------------------------------------------------------------------------------
 
-    async def take(self, delivery: Delivery) -> Taken:
+    async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
         """Validate a batch and store it durably. See `Road.take`."""
         if delivery.recorder is not None:
             self._recorders.note(delivery.recorder)
@@ -151,19 +151,19 @@ class Receiving:
         finally:
             self._writing = None
 
-    async def standing(self, key: bytes) -> Taken | None:
+    async def standing(self, key: bytes) -> AcceptedBatch | None:
         """Return a batch's status, or None if it is unknown."""
         state = await asyncio.to_thread(self._inbox.state, key)
         return None if state is None else _taken(state)
 
-    async def settled(self, key: bytes) -> Taken | None:
+    async def settled(self, key: bytes) -> AcceptedBatch | None:
         """Wait until a batch is recorded or rejected. This also polls, because another process may record it."""
         while True:
             news = self._decided
             found = await self.standing(key)
             if found is None or found.standing is not Standing.PENDING:
                 return found
-            await _heard(news)
+            await _wait_or_poll(news)
 
     def hindrance(self, within_s: float) -> str:
         """Describe what has delayed batches in the last `within_s` seconds, as far as this process knows."""
@@ -173,21 +173,21 @@ class Receiving:
             return f"recording was last postponed because of {self._hindered[1]}"
         return "no errors occurred: the network is slow, or earlier records are ahead in the queue"
 
-    async def find(self, record: bytes) -> Kept | None:
+    async def find(self, record: bytes) -> AcceptedRecord | None:
         """Return the accepted record with this id, or None."""
         return await asyncio.to_thread(self._find, record)
 
-    def _find(self, record: bytes) -> Kept | None:
+    def _find(self, record: bytes) -> AcceptedRecord | None:
         found = self._inbox.record(record)
         if found is None:
             return None
         identity, stands, state, sealed = found
-        taken = Taken(b"", (), Standing.ANCHORED) if state is None else _taken(state)
+        taken = AcceptedBatch(b"", (), Standing.ANCHORED) if state is None else _taken(state)
         for share in map(self._sealing.share, sealed):
             for item in share.items:
                 if item.record == record:
-                    return Kept(identity, stands, taken, item.raw, share.recorder)
-        return Kept(identity, stands, taken)
+                    return AcceptedRecord(identity, stands, taken, item.raw, share.recorder)
+        return AcceptedRecord(identity, stands, taken)
 
     # --- recording ----------------------------------------------------------------------------------------------------
 
@@ -216,8 +216,8 @@ class Receiving:
                 await self._sweep()
                 await self._begin(group)
             except Refused as refusal:
-                self._say("receiving.stands_still", refusal)
-            await _heard(self._news)
+                self._log_delay("receiving.stands_still", refusal)
+            await _wait_or_poll(self._news)
 
     async def _sweep(self) -> None:
         if monotonic_s() - self._swept_s > SWEEP_EVERY_S:
@@ -238,7 +238,7 @@ class Receiving:
         try:
             await self._next(person)
         except Refused as refusal:
-            self._say("receiving.put_off", refusal)
+            self._log_delay("receiving.put_off", refusal)
             until_ms = wall_ms() + TRY_AGAIN_MS
             with contextlib.suppress(Refused):
                 await asyncio.to_thread(self._inbox.put_off, person, until_ms)
@@ -248,7 +248,7 @@ class Receiving:
             self._busy.discard(person)
             self._news.set()
 
-    def _say(self, event: str, refusal: Refused) -> None:
+    def _log_delay(self, event: str, refusal: Refused) -> None:
         """Log a delay, with throttling because one cause usually affects thousands of patients."""
         self._hindered = monotonic_s(), f"{refusal.code}: {refusal.detail}"
         if (unsaid := self._throttle.due((event, refusal.code))) is not None:
@@ -264,18 +264,18 @@ class Receiving:
             batch, is_again = secrets.token_bytes(BATCH_BYTES), False
             await asyncio.to_thread(self._inbox.leave, batch, numbers)
         shares = await asyncio.to_thread(self._as_they_stand, [sealed for _, _, sealed in together])
-        arrived = Arrived()
+        arrived = RecordingProgress()
         try:
             await self._recording.record(person, batch, shares, arrived, is_again=is_again)
             await self._settle(person, numbers, arrived)
         except Refused as refusal:
-            if is_away(refusal) or refusal.code in _LATER:
+            if is_transient_error(refusal) or refusal.code in _LATER:
                 raise
             if refusal.code in _LOGGED_OUT:
                 left = [self._recorders.forget(one.recorder) for one in shares]
                 if any(left):
                     return  # The retry will be signed by the institution.
-            await self._apart(person, numbers, shares, arrived, refusal)
+            await self._split_group(person, numbers, shares, arrived, refusal)
 
     def _as_they_stand(self, sealed: Sequence[bytes]) -> list[Share]:
         """Decrypt batch parts, and map their target record ids to ledger ids."""
@@ -284,12 +284,12 @@ class Receiving:
             for share in map(self._sealing.share, sealed)
         ]
 
-    async def _apart(
+    async def _split_group(
         self,
         person: bytes,
         numbers: Sequence[int],
         shares: Sequence[Share],
-        arrived: Arrived,
+        arrived: RecordingProgress,
         refusal: Refused,
     ) -> None:
         """Handle a rejection: fail a single part, or split the group so that the remaining parts are retried
@@ -297,7 +297,7 @@ class Receiving:
         """
         if len(shares) == 1:
             _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=shares[0].source)
-            await self._settle(person, numbers, Arrived(same=arrived.same), refusal.code)
+            await self._settle(person, numbers, RecordingProgress(same=arrived.same), refusal.code)
             return
         whole = sum(1 for items in accumulate(len(one.items) for one in shares) if items <= arrived.items)
         # Split from the end, so that after a crash the remaining group keeps its import numbers.
@@ -306,7 +306,9 @@ class Receiving:
         if whole:
             await self._settle(person, numbers[:whole], arrived)
 
-    async def _settle(self, person: bytes, numbers: Sequence[int], arrived: Arrived, code: str = "") -> None:
+    async def _settle(
+        self, person: bytes, numbers: Sequence[int], arrived: RecordingProgress, code: str = ""
+    ) -> None:
         await asyncio.to_thread(
             self._inbox.arrived,
             person,
@@ -319,7 +321,7 @@ class Receiving:
         self._decided = asyncio.Event()
 
 
-async def _heard(news: asyncio.Event) -> None:
+async def _wait_or_poll(news: asyncio.Event) -> None:
     """Wait for an event or the polling interval, whichever comes first."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(LOOK_EVERY_S):
@@ -336,14 +338,14 @@ def _together(rows: Sequence[tuple[int, bytes | None, bytes]]) -> Iterator[tuple
         yield row
 
 
-def _taken(state: State) -> Taken:
+def _taken(state: State) -> AcceptedBatch:
     standing = Standing.REFUSED if state.code else Standing.PENDING if state.waiting else Standing.ANCHORED
     height = None if state.waiting or not state.height else state.height
-    return Taken(state.key, state.records, standing, height, state.code)
+    return AcceptedBatch(state.key, state.records, standing, height, state.code)
 
 
 @asynccontextmanager
-async def recording_beside(receiving: Receiving) -> AsyncIterator[asyncio.Task[None]]:
+async def background_recording(receiving: IngestionPipeline) -> AsyncIterator[asyncio.Task[None]]:
     """Run the recording loop for the duration of the context, with its own thread pool."""
     with own_threads("recording"):
         task = asyncio.create_task(receiving.run(), name="receiving.run")

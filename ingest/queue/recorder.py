@@ -22,12 +22,12 @@ from consilium.client.wallet.classes import ClassMap
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.patient_matching import Word
+from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.contents import Item, Person, Share
 from consilium.ingest.queue.inbox import Inbox, Run
 from consilium.ingest.queue.patients import document
-from consilium.ingest.queue.withdrawals import Withdrawing
+from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
@@ -49,7 +49,7 @@ class Received:
 
 
 @dataclass(slots=True)
-class Arrived:
+class RecordingProgress:
     """A group's progress: the last block height, the number of items done, and the ledger ids of assigned ids."""
 
     height: int = 0
@@ -57,7 +57,7 @@ class Arrived:
     same: dict[bytes, bytes] = field(default_factory=dict)
 
 
-class Recording:
+class QueueRecorder:
     """Records queued changes.
 
     `custodians` returns the other custodians, and `recorder` a practitioner's session or None.
@@ -69,7 +69,7 @@ class Recording:
         accounts: Accounts,
         journal: IntakeJournal,
         inbox: Inbox,
-        withdrawing: Withdrawing,
+        withdrawing: RecordWithdrawer,
         *,
         custodians: Callable[[], Awaitable[Mapping[bytes, RpcClient]]],
         recorder: Callable[[bytes], Session | None],
@@ -97,11 +97,17 @@ class Recording:
         await wait_until_visible(self._session.rpc)
 
     async def record(
-        self, identity: bytes, batch: bytes, shares: Sequence[Share], arrived: Arrived, *, is_again: bool
+        self,
+        identity: bytes,
+        batch: bytes,
+        shares: Sequence[Share],
+        arrived: RecordingProgress,
+        *,
+        is_again: bool,
     ) -> None:
         """Record a patient's batch parts in order, tracking progress in `arrived`.
 
-        Raises as `Intake.take`, `Withdrawing`.
+        Raises as `Intake.take`, `RecordWithdrawer`.
         """
         for number, (share, promised) in enumerate(runs(shares)):
             items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
@@ -119,7 +125,7 @@ class Recording:
         share: Share,
         items: Sequence[Item],
         digest: bytes,
-        arrived: Arrived,
+        arrived: RecordingProgress,
         *,
         is_again: bool,
     ) -> None:
@@ -152,7 +158,7 @@ class Recording:
         arrived.same |= meant(taken.same)
 
     async def _arrived_before(
-        self, identity: bytes, share: Share, items: Sequence[Item], digest: bytes, arrived: Arrived
+        self, identity: bytes, share: Share, items: Sequence[Item], digest: bytes, arrived: RecordingProgress
     ) -> bool:
         """Return whether an interrupted run reached the ledger, and finish it if so.
 
@@ -180,7 +186,7 @@ class Recording:
             self._journal,
             others=others,
             systems=self._systems,
-            word=Word(identity),
+            word=OperatorChoice(identity),
             table=self._table,
             recorder=self._recorder(share.recorder) if share.recorder else None,
             welcomed=self._welcomed,

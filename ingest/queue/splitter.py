@@ -12,14 +12,14 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from consilium.client.session import new_id
-from consilium.ingest.queue.api import Delivery
-from consilium.ingest.queue.contents import Item, Person, Sealing, Share
-from consilium.ingest.queue.inbox import Inbox, Known, Named, Row
-from consilium.ingest.queue.patients import People, Theirs, address
+from consilium.ingest.queue.api import IngestionBatch
+from consilium.ingest.queue.contents import Item, Person, QueueCipher, Share
+from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
+from consilium.ingest.queue.patients import PatientResolver, ResolvedPatient, address
 from consilium.ingest.readers import reference_names as names
-from consilium.ingest.readers.charts import Assembly, Chart, Found
+from consilium.ingest.readers.charts import Assembly, Chart, GroupingResult
 from consilium.ingest.readers.reader import Resource
-from consilium.ingest.readers.resource_checks import Checked, check
+from consilium.ingest.readers.resource_checks import ValidatedResource, check
 from consilium.ingest.readers.spool import Spool
 from consilium.ingest.validation.problems import Problem, refuse, shown
 from consilium.ledger.errors import Refused
@@ -34,25 +34,25 @@ class _Shares:
     """Accumulates each patient's items and each change's record id."""
 
     records: list[bytes | None]
-    people: dict[bytes, Theirs] = field(default_factory=dict)
+    people: dict[bytes, ResolvedPatient] = field(default_factory=dict)
     items: dict[bytes, list[tuple[int, Item]]] = field(default_factory=dict)
-    names: list[Named] = field(default_factory=list)
+    names: list[ReferenceMapping] = field(default_factory=list)
 
-    def add(self, whose: Theirs, place: int, item: Item) -> None:
+    def add(self, whose: ResolvedPatient, place: int, item: Item) -> None:
         """Add an item for the change at index `place`."""
         self.people[whose.identity] = whose
         self.items.setdefault(whose.identity, []).append((place, item))
 
 
-class Sorting:
+class BatchSplitter:
     """Validates batches and converts them to queue rows."""
 
-    def __init__(self, people: People, inbox: Inbox, sealing: Sealing) -> None:
+    def __init__(self, people: PatientResolver, inbox: Inbox, sealing: QueueCipher) -> None:
         self._people = people
         self._inbox = inbox
         self._sealing = sealing
 
-    def sort_at_hand(self, delivery: Delivery) -> Row | None:
+    def sort_at_hand(self, delivery: IngestionBatch) -> Row | None:
         """Split a small batch of new records for known patients, using only local data. Blocks on disk I/O.
 
         This is the fast path for most batches. It returns None if `sort` is needed.
@@ -76,7 +76,7 @@ class Sorting:
                         self._take(delivery, assembly, place, whose, shares)
         return self._row(delivery, shares)
 
-    async def sort(self, delivery: Delivery) -> Row:
+    async def sort(self, delivery: IngestionBatch) -> Row:
         """Validate and split a batch. Raises Refused `bundle.*`, and as `People`."""
         changes = delivery.changes
         if not 1 <= len(changes) <= CHANGES_MAX:
@@ -88,7 +88,9 @@ class Sorting:
         await self._gone(delivery, shares)
         return await asyncio.to_thread(self._row, delivery, shares)
 
-    async def _sort(self, delivery: Delivery, checked: Mapping[int, Checked], shares: _Shares) -> None:
+    async def _sort(
+        self, delivery: IngestionBatch, checked: Mapping[int, ValidatedResource], shares: _Shares
+    ) -> None:
         source = delivery.source
         own = {name for one in checked.values() if one.kind == "Patient" for name in _called(one)}
         about = {name for one in checked.values() if one.kind != "Patient" for name in one.about}
@@ -104,7 +106,9 @@ class Sorting:
                     if place in assembly.changes:
                         self._take(delivery, assembly, place, whose, shares)
 
-    async def _whose(self, chart: Chart, assembly: _Assembled, known: Mapping[str, Theirs]) -> Theirs:
+    async def _whose(
+        self, chart: Chart, assembly: _Assembled, known: Mapping[str, ResolvedPatient]
+    ) -> ResolvedPatient:
         person = chart.person
         if person is None and not chart.called:
             raise Refused("bundle.no_patient", "it does not reference a patient")
@@ -118,7 +122,12 @@ class Sorting:
         return await self._people.met(Person(kept.raw, kept.full_url), before)
 
     def _take(
-        self, delivery: Delivery, assembly: _Assembled, place: int, whose: Theirs, shares: _Shares
+        self,
+        delivery: IngestionBatch,
+        assembly: _Assembled,
+        place: int,
+        whose: ResolvedPatient,
+        shares: _Shares,
     ) -> None:
         kept, number = assembly.spool.get(place), assembly.changes[place]
         change = delivery.changes[number]
@@ -130,9 +139,9 @@ class Sorting:
         if is_first:
             shares.records[number] = record
             name = self._people.mark(delivery.source, change.reference) if change.reference else None
-            shares.names.append(Named(name, whose.identity, record))
+            shares.names.append(ReferenceMapping(name, whose.identity, record))
 
-    async def _gone(self, delivery: Delivery, shares: _Shares) -> None:
+    async def _gone(self, delivery: IngestionBatch, shares: _Shares) -> None:
         """Add each deletion to the patient for whom the source sent that resource. Unknown resources are ignored."""
         gone = {place: one for place, one in enumerate(delivery.changes) if one.resource is None}
         marks = {place: self._people.mark(delivery.source, one.reference) for place, one in gone.items()}
@@ -147,10 +156,10 @@ class Sorting:
             *_, kind, identifier = change.reference.split("/")
             url = address(delivery.source, change.reference)
             item = Item(record, kind, None, url, identifier, is_error=change.is_error)
-            shares.add(Theirs(known.identity, self._sealing.person(known.sealed)), place, item)
+            shares.add(ResolvedPatient(known.identity, self._sealing.person(known.sealed)), place, item)
             shares.records[place] = record
 
-    def _row(self, delivery: Delivery, shares: _Shares) -> Row:
+    def _row(self, delivery: IngestionBatch, shares: _Shares) -> Row:
         recorder = b"" if delivery.recorder is None else delivery.recorder.identity
         kept = []
         for identity, items in shares.items.items():
@@ -158,22 +167,24 @@ class Sorting:
             ordered = [item for _, item in sorted(items, key=lambda one: one[0])]
             share = Share(delivery.source, person.raw, person.full_url, ordered, recorder)
             kept.append((identity, self._sealing.seal(share)))
-        people = [Known(one.identity, self._sealing.seal(one.person)) for one in shares.people.values()]
+        people = [
+            QueuedPatient(one.identity, self._sealing.seal(one.person)) for one in shares.people.values()
+        ]
         return Row(delivery.key, shares.records, kept, people, shares.names)
 
 
 class _Assembled:
     """A batch's resources together with the Patients that its source sent earlier."""
 
-    def __init__(self, checked: Mapping[int, Checked], beside: Sequence[Theirs]) -> None:
+    def __init__(self, checked: Mapping[int, ValidatedResource], beside: Sequence[ResolvedPatient]) -> None:
         self.spool = Spool()
         self.checked = checked
         self.changes: dict[int, int] = {}
         """Maps each spool position to its change's index."""
-        self.beside: dict[int, Theirs] = {}
+        self.beside: dict[int, ResolvedPatient] = {}
         self._known = beside
 
-    def settle(self) -> Found:
+    def settle(self) -> GroupingResult:
         """Group the resources by patient. Raises Refused `bundle.*` if any cannot be assigned."""
         assembly = Assembly(self.spool)
         for whose in self._known:
@@ -188,9 +199,9 @@ class _Assembled:
         return found
 
 
-def _checked(delivery: Delivery) -> dict[int, Checked]:
+def _checked(delivery: IngestionBatch) -> dict[int, ValidatedResource]:
     """Validate a batch's resources and return them by index. Raises Refused `bundle.*` with all problems."""
-    checked: dict[int, Checked] = {}
+    checked: dict[int, ValidatedResource] = {}
     problems: list[Problem] = []
     for number, change in enumerate(delivery.changes):
         if change.resource is None:
@@ -205,7 +216,7 @@ def _checked(delivery: Delivery) -> dict[int, Checked]:
     return checked
 
 
-def _require_known(checked: Mapping[int, Checked], known: Set[str]) -> None:
+def _require_known(checked: Mapping[int, ValidatedResource], known: Set[str]) -> None:
     """Raise Refused `receiving.unknown_patient` if a record references a patient who was never received."""
     tails = {names.tail(one) for one in known}
     problems = [
@@ -218,7 +229,7 @@ def _require_known(checked: Mapping[int, Checked], known: Set[str]) -> None:
         raise refuse(problems)
 
 
-def _called(one: Checked) -> set[str]:
+def _called(one: ValidatedResource) -> set[str]:
     """Return the names by which other resources may reference this one."""
     found = set() if one.id is None else {f"{one.kind}/{one.id}"}
     if one.resource.full_url is not None:

@@ -16,14 +16,14 @@ from consilium.contracts.people.identity import CUSTODIAN
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue.accounts import Accounts
-from consilium.ingest.queue.contents import Sealing
+from consilium.ingest.queue.contents import QueueCipher
 from consilium.ingest.queue.database import INBOX_FILE
 from consilium.ingest.queue.inbox import Inbox
-from consilium.ingest.queue.patients import People
-from consilium.ingest.queue.pipeline import Receiving, Recorders
-from consilium.ingest.queue.recorder import Recording
-from consilium.ingest.queue.splitter import Sorting
-from consilium.ingest.queue.withdrawals import Withdrawing
+from consilium.ingest.queue.patients import PatientResolver
+from consilium.ingest.queue.pipeline import IngestionPipeline, Recorders
+from consilium.ingest.queue.recorder import QueueRecorder
+from consilium.ingest.queue.splitter import BatchSplitter
+from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.runtime.clock import monotonic_s
 
 LOCK_FOLDER: Final = "receiving"
@@ -37,7 +37,7 @@ INCOMPLETE_S: Final = 2.0
 @asynccontextmanager
 async def opened(
     config: Config, session: Session, custodians: Sequence[RpcClient]
-) -> AsyncIterator[Receiving]:
+) -> AsyncIterator[IngestionPipeline]:
     """Open the ingestion pipeline of the session's institution. Several processes may open it, but only one records.
 
     New patients' sensitive compartments go to `custodians`, or if that is empty to those that the node can reach.
@@ -49,18 +49,20 @@ async def opened(
     inbox = await asyncio.to_thread(Inbox, config.folder / INBOX_FILE, section.waiting_bytes)
     try:
         journal = IntakeJournal(config.folder / JOURNAL_FILE)
-        sealing = Sealing(session.wallet)
+        sealing = QueueCipher(session.wallet)
         folder = config.folder / section.patients_folder if section.patients_folder else None
         accounts = Accounts(folder, journal)
         table = table_of(config)
-        withdrawing = Withdrawing(session, inbox, sealing, journal, table)
+        withdrawing = RecordWithdrawer(session, inbox, sealing, journal, table)
         recorders = Recorders()
         systems = section.record_number_systems
-        yield Receiving(
+        yield IngestionPipeline(
             inbox,
             sealing,
-            Sorting(People(session, inbox, sealing, accounts, journal, systems), inbox, sealing),
-            Recording(
+            BatchSplitter(
+                PatientResolver(session, inbox, sealing, accounts, journal, systems), inbox, sealing
+            ),
+            QueueRecorder(
                 session,
                 accounts,
                 journal,

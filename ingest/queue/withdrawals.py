@@ -22,12 +22,12 @@ from consilium.formats.fhir.definitions import TypeDefinition, types
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.queue.contents import Item, Sealing
+from consilium.ingest.queue.contents import Item, QueueCipher
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.errors import Refused
-from consilium.runtime.transient_errors import is_away
+from consilium.runtime.transient_errors import is_transient_error
 
 _SENSITIVITY: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 _CONFIDENTIALITY: Final = "http://terminology.hl7.org/CodeSystem/v3-Confidentiality"
@@ -45,11 +45,16 @@ UNKNOWN: Final = {
 RECORDED_IN_ERROR: Final = "recorded-in-error"
 
 
-class Withdrawing:
+class RecordWithdrawer:
     """Creates final versions and erasure requests. `journal` supplies the categories of earlier records."""
 
     def __init__(
-        self, session: Session, inbox: Inbox, sealing: Sealing, journal: IntakeJournal, table: Table | None
+        self,
+        session: Session,
+        inbox: Inbox,
+        sealing: QueueCipher,
+        journal: IntakeJournal,
+        table: Table | None,
     ) -> None:
         self._session = session
         self._inbox = inbox
@@ -90,7 +95,7 @@ class Withdrawing:
             try:
                 await erasure.carry_out(self._session, order)
             except Refused as refusal:
-                if is_away(refusal) or refusal.code == "erasure.contestable":
+                if is_transient_error(refusal) or refusal.code == "erasure.contestable":
                     return
                 _log.info("receiving.not_erased", erasure=order.hex(), code=refusal.code)
             await asyncio.to_thread(self._inbox.settled, order)

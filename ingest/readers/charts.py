@@ -18,9 +18,14 @@ from typing import Final
 from consilium.ingest.readers import reference_names
 from consilium.ingest.readers.patients import Directory, Person, person_of
 from consilium.ingest.readers.reader import Document, Resource
-from consilium.ingest.readers.resource_checks import Checked, Open, check, may_not
-from consilium.ingest.readers.shared_resources import Loose, is_somebodys, share
-from consilium.ingest.readers.spool import Kept, Spool
+from consilium.ingest.readers.resource_checks import (
+    UnresolvedReference,
+    ValidatedResource,
+    check,
+    wrong_target_message,
+)
+from consilium.ingest.readers.shared_resources import SharedResource, is_patient_specific, share
+from consilium.ingest.readers.spool import Spool, SpooledResource
 from consilium.ingest.validation.problems import Problem, Problems, shown
 from consilium.ledger.errors import Refused
 
@@ -56,7 +61,7 @@ class Chart:
 
 
 @dataclass(slots=True)
-class Found:
+class GroupingResult:
     """The grouping result: charts, skipped resources, warnings, and counts by type of resources without a patient."""
 
     charts: list[Chart] = field(default_factory=list)
@@ -85,14 +90,14 @@ class Assembly:
         self._met: dict[str, Person] = {}
         self._groups: dict[About, array[int]] = {}
         self._links: dict[About, set[str]] = {}
-        self._loose: list[Loose] = []
+        self._loose: list[SharedResource] = []
         self._kinds: dict[str, str] = {}
         """The resource type of each fullUrl, for checking `urn:` references."""
         self._named: dict[int, About] = {}
         """Each record's patient references, by the hash of its `Type/id` and fullUrl."""
-        self._open: list[tuple[int, tuple[Open, ...]]] = []
+        self._open: list[tuple[int, tuple[UnresolvedReference, ...]]] = []
         self._gone: set[int] = set()
-        self.found = Found()
+        self.found = GroupingResult()
         self.count = 0
 
     def read(self, document: Document) -> None:
@@ -121,7 +126,7 @@ class Assembly:
             self.found.left_out.add(*checked.faults)
         else:
             place = self._spool.add(
-                Kept(
+                SpooledResource(
                     resource.raw,
                     f"{self._source}{resource.place}",
                     resource.full_url,
@@ -152,12 +157,12 @@ class Assembly:
         self.people.append(person)
         self._met.update((name, person) for name in person.names if not name.startswith("?"))
 
-    def _record(self, checked: Checked, place: int, called: set[str]) -> None:
+    def _record(self, checked: ValidatedResource, place: int, called: set[str]) -> None:
         if not checked.about:
             if len(self._loose) == LOOSE_MAX:
                 told = f"more than {LOOSE_MAX} resources without a patient: import them in several runs"
                 raise Refused("bundle.oversized", told)
-            self._loose.append(Loose(place, checked.kind, tuple(called), checked.links))
+            self._loose.append(SharedResource(place, checked.kind, tuple(called), checked.links))
             return
         about = tuple(
             dict.fromkeys(self._same.get(reference_names.tail(one) or one, one) for one in checked.about)
@@ -184,7 +189,7 @@ class Assembly:
 
     # --- grouping -----------------------------------------------------------------------------------------------------
 
-    def settle(self) -> Found:
+    def settle(self) -> GroupingResult:
         """Group the resources by patient, after all have been added."""
         self._close_references()
         people = Directory(self.people)
@@ -226,11 +231,13 @@ class Assembly:
         """Treat records whose subject is a group, device or location as shared resources."""
         for place in self._groups[about]:
             kept = self._spool.get(place)
-            self._loose.append(Loose(place, kept.kind, tuple(_own_names(kept)), tuple(self._links[about])))
+            self._loose.append(
+                SharedResource(place, kept.kind, tuple(_own_names(kept)), tuple(self._links[about]))
+            )
 
     def _share(self, owners: Mapping[About, Owner | None], charts: dict[Owner, Chart]) -> None:
         """Add to each chart the shared resources that it references, and those that reference its records."""
-        if not charts and any(is_somebodys(one.kind) for one in self._loose):
+        if not charts and any(is_patient_specific(one.kind) for one in self._loose):
             charts[""] = Chart(None, "", array("q"))
         alone = next(iter(charts)) if len(charts) == 1 else None
         if alone is not None and not self.is_export:
@@ -250,9 +257,9 @@ class Assembly:
             whose = told_of[number]
             if number in taken:
                 continue
-            if len(whose) == 1 or (alone is not None and is_somebodys(one.kind)):
+            if len(whose) == 1 or (alone is not None and is_patient_specific(one.kind)):
                 charts[next(iter(whose)) if whose else alone or ""].places.append(one.place)
-            elif one.kind == _GROUP or not (whose or is_somebodys(one.kind)):
+            elif one.kind == _GROUP or not (whose or is_patient_specific(one.kind)):
                 self.found.nobodys[one.kind] += 1
             elif whose:
                 self._leave_out(one.place, "bundle.several_patients", "refers to records of several patients")
@@ -261,7 +268,7 @@ class Assembly:
                 self._leave_out(one.place, "bundle.no_patient", told)
 
     def _told_of(
-        self, one: Loose, owners: Mapping[About, Owner | None], people: Directory
+        self, one: SharedResource, owners: Mapping[About, Owner | None], people: Directory
     ) -> frozenset[Owner]:
         """Return the patients that a shared resource references, directly or through their records."""
         found: set[Owner | None] = {
@@ -279,7 +286,9 @@ class Assembly:
                     told = f"{one.name:.60} is not the fullUrl of any entry in the bundle"
                     self._leave_out(place, "bundle.dangling_reference", told, one.path)
                 elif one.targets and kind not in one.targets:
-                    self._leave_out(place, "bundle.invalid_resource", may_not(kind, one.targets), one.path)
+                    self._leave_out(
+                        place, "bundle.invalid_resource", wrong_target_message(kind, one.targets), one.path
+                    )
 
     def _leave_out(self, place: int, code: str, reason: str, path: str = "") -> None:
         kept = self._spool.get(place)
@@ -304,13 +313,13 @@ def _not_theirs(about: About, known: set[int | None], people: Directory) -> tupl
     return "bundle.another_patient", f"{told} {way}"
 
 
-def _names(checked: Checked) -> set[str]:
+def _names(checked: ValidatedResource) -> set[str]:
     found = set() if checked.id is None else {f"{checked.kind}/{checked.id}"}
     if checked.resource.full_url is not None:
         found.add(reference_names.plain(checked.resource.full_url))
     return found
 
 
-def _own_names(kept: Kept) -> set[str]:
+def _own_names(kept: SpooledResource) -> set[str]:
     found = set() if kept.id is None else {f"{kept.kind}/{kept.id}"}
     return found if kept.full_url is None else found | {reference_names.plain(kept.full_url)}

@@ -31,7 +31,7 @@ def resource(value: Json, place: str, full_url: str) -> Resource:
     return Resource(raw, place, full_url, read_json(raw, JSON_DEPTH_MAX, RESOURCE_VALUES_MAX))
 
 
-def sound(made: Iterable[Resource], remarks: list[Problem]) -> Iterator[Resource]:
+def valid_resources(made: Iterable[Resource], remarks: list[Problem]) -> Iterator[Resource]:
     """Yield the valid resources, and add a warning to `remarks` for each invalid one."""
     for one in made:
         checked = check(one)

@@ -9,7 +9,7 @@ from typing import Final
 from consilium.formats.fhir.xml import MEDIA_TYPE, json_of
 from consilium.ingest.readers.content import Content
 from consilium.ingest.readers.fhir_json import read_document
-from consilium.ingest.readers.original import kept
+from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Document, Resource
 from consilium.ingest.readers.xml_encoding import xml_text
 from consilium.ingest.validation.bundle import JSON_DEPTH_MAX, LIMITS
@@ -38,7 +38,7 @@ class FhirXml:
         if len(patients) < 2:
             subject = _name(patients[0]) if patients else next(filter(None, map(_about, found)), None)
             made = [name for one in found if one not in patients and (name := _name(one)) is not None]
-            items.append(kept(content.whole(), MEDIA_TYPE, "the original", subject, made))
+            items.append(original_document(content.whole(), MEDIA_TYPE, "the original", subject, made))
         yield Document(items, document.is_part)
 
 

@@ -14,14 +14,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from consilium.ingest.readers.charts import Assembly, Chart, Found
+from consilium.ingest.readers.charts import Assembly, Chart, GroupingResult
 from consilium.ingest.readers.content import CHUNK_BYTES, Content, contents_of, in_memory
 from consilium.ingest.readers.orphan_results import name_patients
 from consilium.ingest.readers.parts import bundle_of, digest_of, parts_of
-from consilium.ingest.readers.reader import Claim
+from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.readers.registry import FORMS
 from consilium.ingest.readers.spool import Spool
-from consilium.ingest.readers.unsupported import foreign
+from consilium.ingest.readers.unsupported import unsupported_format_error
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems, refuse
 from consilium.ledger.errors import Refused
@@ -65,9 +65,9 @@ class Outcome:
     left_out: Problems = field(default_factory=Problems)
     remarks: Problems = field(default_factory=Problems)
     nobodys: Counter[str] = field(default_factory=Counter)
-    claims: list[Claim] = field(default_factory=list)
+    claims: list[MergeAssertion] = field(default_factory=list)
 
-    def take(self, found: Found) -> None:
+    def take(self, found: GroupingResult) -> None:
         """Add a grouping's counts, errors and warnings."""
         self.left_out.join(found.left_out)
         self.remarks.join(found.remarks)
@@ -77,7 +77,7 @@ class Outcome:
 
 
 @dataclass(slots=True)
-class Delivery:
+class InputFiles:
     """Everything that a run read: the importable parts, and an outcome for each file."""
 
     parts: list[Part] = field(default_factory=list)
@@ -95,21 +95,21 @@ class Reader:
         self._spool = Spool()
         self._exports: dict[Path, Assembly] = {}
         self._members: dict[Path, list[Outcome]] = {}
-        self._delivery = Delivery()
+        self._delivery = InputFiles()
 
-    def read(self, paths: Iterable[Path], progress: Callable[[Path], None] = lambda path: None) -> Delivery:
+    def read(self, paths: Iterable[Path], progress: Callable[[Path], None] = lambda path: None) -> InputFiles:
         """Read files and folders. Errors in a file are reported in its outcome instead of being raised."""
         for path in files_in(paths):
             self._file(path)
             progress(path)
         return self._settled()
 
-    def read_content(self, content: Content) -> Delivery:
+    def read_content(self, content: Content) -> InputFiles:
         """Read content that is already in memory."""
         self._one(content)
         return self._settled()
 
-    def _settled(self) -> Delivery:
+    def _settled(self) -> InputFiles:
         for folder, assembly in self._exports.items():
             self._settle_export(folder, assembly)
         name_patients(self._delivery.parts, self._spool)
@@ -149,7 +149,7 @@ class Reader:
     def _content(self, content: Content, path: Path, outcome: Outcome) -> None:
         form = next((one for one in FORMS if one.is_form_of(content)), None)
         if form is None:
-            raise foreign(content)
+            raise unsupported_format_error(content)
         outcome.form = form.name
         for document in form.read(content):
             assembly = Assembly(self._spool, self._same, source=f"{path.name} " if document.is_part else "")
@@ -158,7 +158,7 @@ class Reader:
             if document.is_part:
                 outcome.left_out.join(assembly.found.left_out)
                 outcome.remarks.join(assembly.found.remarks)
-                assembly.found = Found()
+                assembly.found = GroupingResult()
                 self._export(path.parent).absorb(assembly)
                 self._members.setdefault(path.parent, []).append(outcome)
                 continue
@@ -180,7 +180,7 @@ class Reader:
         outcome.take(found)
         self._keep(found, outcome.path)
 
-    def _keep(self, found: Found, path: Path) -> None:
+    def _keep(self, found: GroupingResult, path: Path) -> None:
         for chart in found.charts:
             for places in parts_of(chart, self._spool):
                 self._delivery.parts.append(

@@ -19,7 +19,7 @@ ORIGINAL_BYTES_MAX: Final = 12 * 1024**2
 """Base64 adds a third, and the result must fit the resource size limit."""
 
 
-def kept(
+def original_document(
     raw: bytes, media_type: str, place: str, patient: str | None, made: Sequence[str]
 ) -> Resource | Problem:
     """Wrap an original in a DocumentReference for `patient` that references `made`, or return a Problem if it is too

@@ -9,7 +9,7 @@ from typing import Final
 
 from consilium.contracts.records.records import BUNDLE_RECORDS_MAX
 from consilium.ingest.readers.charts import Chart
-from consilium.ingest.readers.spool import Kept, Spool
+from consilium.ingest.readers.spool import Spool, SpooledResource
 from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
 
 PART_BYTES_MAX: Final = 64 * 1024**2
@@ -65,6 +65,6 @@ def bundle_of(chart: Chart, part: Sequence[int], spool: Spool, digest: bytes) ->
     return Bundle(tuple(entries), index, key, start, beside)
 
 
-def _entry(kept: Kept, index: int, start: int) -> Entry:
+def _entry(kept: SpooledResource, index: int, start: int) -> Entry:
     span = (start, start + len(kept.raw))
     return Entry(index, kept.full_url, kept.kind, kept.id, span, kept.raw, kept.condition)

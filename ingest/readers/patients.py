@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from consilium.ingest.readers import reference_names as names
-from consilium.ingest.readers.resource_checks import Checked
+from consilium.ingest.readers.resource_checks import ValidatedResource
 from consilium.ingest.validation.problems import PROBLEMS_MAX
 
 _SAME_PERSON: Final = frozenset({"refer", "replaced-by", "replaces", "seealso"})
@@ -41,7 +41,7 @@ class Person:
         return next((name for name in sorted(self.names) if not name.startswith("?")), "the patient")
 
 
-def person_of(checked: Checked, place: int | None, called: Iterable[str]) -> Person:
+def person_of(checked: ValidatedResource, place: int | None, called: Iterable[str]) -> Person:
     """Build a Person from a validated Patient. `place` is its spool position, or None if it is invalid."""
     value = _sound(checked) if checked.faults else checked.value
     numbers = [one for one in value.get("identifier", []) if "value" in one]
@@ -92,7 +92,7 @@ class Directory:
         return None
 
 
-def _sound(checked: Checked) -> Mapping[str, Any]:
+def _sound(checked: ValidatedResource) -> Mapping[str, Any]:
     """Return an invalid Patient's valid identifying elements, or nothing if its identifiers are invalid."""
     bad = {
         re.split(r"[.\[]", problem.path.removeprefix("Patient."))[0].lstrip("_") for problem in checked.faults

@@ -1,7 +1,7 @@
 """The interface of an input format's reader, which recognises its files and converts them to FHIR R4.
 
 Readers only yield resources. Validation, patient matching, classification and encryption are common to all formats.
-To add a format, implement `Form` and list it in `ingest/readers/registry.py`:
+To add a format, implement `FormatReader` and list it in `ingest/readers/registry.py`:
 
     class Letters:
         name = "letters"
@@ -13,7 +13,7 @@ To add a format, implement `Form` and list it in `ingest/readers/registry.py`:
             original = kept(content.whole(), "text/plain", "line 1", patient, [])
             yield Document([Resource(converted, "line 1"), original])
 
-A reader that converts its input must also yield the original, using `original.kept`.
+A reader that converts its input must also yield the original, using `original.original_document`.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Resource:
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class MergeAssertion:
     """A sender's assertion that two patients are the same (`one`), are different (`two`), or that records `moved`.
 
     `patient` and `other` are lists of FHIR identifiers. Assertions are reported to an operator and never change a
@@ -75,10 +75,10 @@ class Document:
     items: Iterable[Resource | Problem]
     is_part: bool = False
     remarks: Sequence[Problem] = ()
-    claims: Sequence[Claim] = ()
+    claims: Sequence[MergeAssertion] = ()
 
 
-class Form(Protocol):
+class FormatReader(Protocol):
     """A reader for one input format."""
 
     @property

@@ -9,6 +9,6 @@ from consilium.ingest.readers.fhir_json import FhirJson
 from consilium.ingest.readers.fhir_xml import FhirXml
 from consilium.ingest.readers.hl7v2.reader import Hl7v2
 from consilium.ingest.readers.ndjson import Ndjson
-from consilium.ingest.readers.reader import Form
+from consilium.ingest.readers.reader import FormatReader
 
-FORMS: Final[tuple[Form, ...]] = (Ndjson(), FhirJson(), FhirXml(), ClinicalDocuments(), Hl7v2())
+FORMS: Final[tuple[FormatReader, ...]] = (Ndjson(), FhirJson(), FhirXml(), ClinicalDocuments(), Hl7v2())

@@ -33,7 +33,7 @@ _INSIDE: Final = re.compile(r"\.(?:resource|outcome)\.")
 
 
 @dataclass(frozen=True, slots=True)
-class Open:
+class UnresolvedReference:
     """A `urn:` reference that must resolve within the document, with its path and allowed target types."""
 
     path: str
@@ -42,7 +42,7 @@ class Open:
 
 
 @dataclass(slots=True)
-class Checked:
+class ValidatedResource:
     """The result of validating a resource.
 
     `about` holds its patients, as normalised references or as `?system|value`. `links` holds its other references.
@@ -56,23 +56,23 @@ class Checked:
     remarks: list[Problem] = field(default_factory=list)
     about: tuple[str, ...] = ()
     links: tuple[str, ...] = ()
-    open: tuple[Open, ...] = ()
+    open: tuple[UnresolvedReference, ...] = ()
 
     def problem(self, code: str, path: str, reason: str) -> Problem:
         """Return a Problem located at this resource."""
         return Problem(code, path, reason, full_url=self.resource.full_url, place=self.resource.place)
 
 
-def check(resource: Resource) -> Checked:
+def check(resource: Resource) -> ValidatedResource:
     """Validate one resource.
 
     Raises:
         Refused: `bundle.other_release` if it is from another FHIR release, because the whole document would be
             misread.
     """
-    if isinstance(resource.checked, Checked):
+    if isinstance(resource.checked, ValidatedResource):
         return resource.checked
-    checked = Checked(resource)
+    checked = ValidatedResource(resource)
     try:
         value = _value(resource)
     except Refused as refusal:
@@ -113,12 +113,12 @@ def _value(resource: Resource) -> Any:
 class _References:
     """Validates a resource's references and sorts them into patients, links and `urn:` references."""
 
-    def __init__(self, checked: Checked, found: Findings) -> None:
+    def __init__(self, checked: ValidatedResource, found: Findings) -> None:
         self._checked = checked
         self._found = found
         self._about: dict[str, None] = {}
         self._links: dict[str, None] = {}
-        self._open: list[Open] = []
+        self._open: list[UnresolvedReference] = []
         held = checked.value.get("contained")
         self._contained: dict[str, Mapping[str, Any]] = {
             str(one["id"]): one
@@ -155,7 +155,7 @@ class _References:
             return
         name = reference_names.plain(literal)
         if reference_names.is_urn(name):
-            self._open.append(Open(found.path, name, found.targets))
+            self._open.append(UnresolvedReference(found.path, name, found.targets))
             (self._about if is_about else self._links)[name] = None
             return
         relative = reference_names.tail(name)
@@ -191,14 +191,14 @@ class _References:
 
     def _allowed(self, found: FoundReference, kind: str) -> None:
         if found.targets and kind in resource_types() and kind not in found.targets:
-            told = may_not(kind, found.targets)
+            told = wrong_target_message(kind, found.targets)
             self._checked.faults.append(self._problem("bundle.invalid_resource", found.path, told))
 
     def _problem(self, code: str, path: str, reason: str) -> Problem:
         return self._checked.problem(code, path, reason)
 
 
-def may_not(kind: str, targets: frozenset[str]) -> str:
+def wrong_target_message(kind: str, targets: frozenset[str]) -> str:
     """Return the error message for a reference to a disallowed type."""
     return f"may not refer to {'an' if kind[0] in 'AEIO' else 'a'} {kind} (only to: {', '.join(sorted(targets))})"
 

@@ -18,7 +18,7 @@ _OF_HOSPITALS: Final = frozenset({"Device", "Group"})
 _Owner = TypeVar("_Owner")
 
 
-class Loose(NamedTuple):
+class SharedResource(NamedTuple):
     """A resource without a patient: its spool position, type, names and references."""
 
     place: int
@@ -27,17 +27,17 @@ class Loose(NamedTuple):
     links: tuple[str, ...]
 
 
-def is_somebodys(kind: str) -> bool:
+def is_patient_specific(kind: str) -> bool:
     """Return whether this resource type always belongs to a patient, even if it references none."""
     return kind not in _OF_HOSPITALS and kind in types() and not ABOUT.isdisjoint(types()[kind].members)
 
 
 def share(
-    loose: Sequence[Loose], wanted: Mapping[_Owner, set[str]], told_of: Sequence[frozenset[_Owner]]
+    loose: Sequence[SharedResource], wanted: Mapping[_Owner, set[str]], told_of: Sequence[frozenset[_Owner]]
 ) -> dict[_Owner, set[int]]:
     """Return the indexes of the shared resources that each owner needs.
 
-    `wanted` holds each owner's references, and `told_of` holds the owners that each resource itself references.
+    `wanted` holds each owner's references, and `blurred_parts` holds the owners that each resource itself references.
     """
     by_name: dict[str, list[int]] = {}
     for number, one in enumerate(loose):

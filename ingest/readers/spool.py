@@ -16,7 +16,7 @@ from consilium.ledger.errors import Refused
 SPOOL_BYTES: Final = 128 * 1024**2
 
 
-class Kept(NamedTuple):
+class SpooledResource(NamedTuple):
     """A validated resource in the spool, with its type and id."""
 
     raw: bytes
@@ -28,7 +28,7 @@ class Kept(NamedTuple):
 
 
 _out: Final = msgspec.msgpack.Encoder()
-_in: Final = msgspec.msgpack.Decoder(Kept)
+_in: Final = msgspec.msgpack.Decoder(SpooledResource)
 """Created at import, because msgspec must not process a new type in two threads concurrently."""
 _LENGTH_BYTES: Final = 4
 
@@ -40,7 +40,7 @@ class Spool:
         self._file: IO[bytes] = tempfile.SpooledTemporaryFile(max_size=bytes_max)  # noqa: SIM115 - `close` does
         self._end = 0
 
-    def add(self, kept: Kept) -> int:
+    def add(self, kept: SpooledResource) -> int:
         """Append a resource and return its position. Raises Refused `bundle.oversized` if the disk is full."""
         encoded = _out.encode(kept)
         place = self._end
@@ -56,7 +56,7 @@ class Spool:
         self._end += _LENGTH_BYTES + len(encoded)
         return place
 
-    def get(self, place: int) -> Kept:
+    def get(self, place: int) -> SpooledResource:
         """Return the resource at a position."""
         self._file.seek(place)
         length = int.from_bytes(self._file.read(_LENGTH_BYTES), "big")

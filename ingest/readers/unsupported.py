@@ -36,7 +36,7 @@ _BESIDE: Final = frozenset({"a PDF", "an image"})
 _PAGE: Final = re.compile(r"<!DOCTYPE html|<html", re.IGNORECASE)
 
 
-def foreign(content: Content) -> Refused:
+def unsupported_format_error(content: Content) -> Refused:
     """Return the error for a file that no reader recognises.
 
     The code is `bundle.other_format` if it may hold a chart, `bundle.not_json` if it is named as JSON, and

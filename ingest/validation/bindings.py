@@ -17,7 +17,7 @@ from consilium.ingest.validation.problems import shown
 CODES_SHOWN_MAX: Final = 12
 
 
-def unbound(value: Any, type_name: str, value_set: ValueSet) -> str | None:
+def binding_violation(value: Any, type_name: str, value_set: ValueSet) -> str | None:
     """Return why a value violates a binding, or None if it conforms. Types without codes always conform."""
     if type_name in ("code", "string", "uri"):
         if value in value_set.codes:

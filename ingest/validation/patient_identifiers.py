@@ -47,7 +47,7 @@ _TYPE_SYSTEMS: Final = frozenset(
         "hl70203",
     }
 )
-"""The accepted systems of an identifier's type code, normalised by `numbering`. Many senders omit it."""
+"""The accepted systems of an identifier's type code, normalised by `normalise_system`. Many senders omit it."""
 _TYPE_WORDS: Final = frozenset(
     {
         *("mr", "mrnumber", "medicalrecord", "medicalrecordnumber", "medicalrecordno", "medicalrecordnr"),
@@ -142,7 +142,7 @@ class RecordNumber:
 
 
 @dataclass(frozen=True, slots=True)
-class ReleasedKey:
+class LegacyKey:
     """A legacy key that release 499cb9f may have derived from an unreliable identifier.
 
     `trusted` means that it is a record number in an unconfigured system. `nobody` means that many patients share
@@ -155,12 +155,12 @@ class ReleasedKey:
 
 
 @dataclass(frozen=True, slots=True)
-class Said:
+class PatientIdentifiers:
     """A Patient's keys: current record `numbers`, `former` ones, and legacy keys of release 499cb9f (`released`)."""
 
     numbers: tuple[RecordNumber, ...] = ()
     former: tuple[RecordNumber, ...] = ()
-    released: tuple[ReleasedKey, ...] = ()
+    released: tuple[LegacyKey, ...] = ()
 
     @property
     def all(self) -> tuple[RecordNumber, ...]:
@@ -173,13 +173,15 @@ class Said:
         return tuple(number.key for number in self.all)
 
 
-def says_who(patient: Mapping[str, Any], full_url: str | None = None, systems: Iterable[str] = ()) -> Said:
+def says_who(
+    patient: Mapping[str, Any], full_url: str | None = None, systems: Iterable[str] = ()
+) -> PatientIdentifiers:
     """Extract a valid Patient's keys. `systems` are the institution's configured record number systems, if any."""
-    named = frozenset(filter(None, map(numbering, systems)))
+    named = frozenset(filter(None, map(normalise_system, systems)))
     counted = [one for one in patient.get("identifier", []) if _counts(one, named)]
     numbers: list[dict[PatientKey, RecordNumber]] = [{}, {}]
     for one in sorted(counted, key=lambda one: (one["system"], one["value"])):
-        system = numbering(one["system"])
+        system = normalise_system(one["system"])
         mark = _SYSTEM_TAG.digest(system.encode()).hex()[:SYSTEM_CHARS]
         found = numbers[one.get("use") == _FORMER_USE]
         # Use both the normalised key and the literal one, which release 499cb9f used.
@@ -192,15 +194,17 @@ def says_who(patient: Mapping[str, Any], full_url: str | None = None, systems: I
         one for one in patient.get("identifier", []) if one.get("value") is not None and one not in counted
     ]
     released = [
-        ReleasedKey(
-            released_key({"identifier": [one]}), _counts(one, frozenset()), names_nobody(one["value"])
+        LegacyKey(
+            released_key({"identifier": [one]}),
+            _counts(one, frozenset()),
+            is_placeholder_number(one["value"]),
         )
         for one in others
     ]
     # The resource id was the legacy key only for patients without identifiers, so it is weak evidence otherwise.
-    address = ReleasedKey(released_key({"id": patient.get("id")}, full_url), nobody=bool(counted or others))
+    address = LegacyKey(released_key({"id": patient.get("id")}, full_url), nobody=bool(counted or others))
     current, former = (tuple(found.values()) for found in numbers)
-    return Said(current, former, (*released, address))
+    return PatientIdentifiers(current, former, (*released, address))
 
 
 def released_key(patient: Mapping[str, Any], full_url: str | None = None) -> PatientKey:
@@ -216,13 +220,13 @@ def document_key(document: bytes) -> PatientKey:
     return PatientKey(_DOCUMENT_TAG.digest(document).hex())
 
 
-def numbering(system: str) -> str:
+def normalise_system(system: str) -> str:
     """Normalise an identifier system, ignoring case, the URL or OID prefix, and a trailing slash."""
     plain = "".join(unicodedata.normalize("NFKC", system).split()).casefold()
     return re.sub(r"^(?:urn:oid:|oid:|https?://)", "", plain).rstrip("/")
 
 
-def names_nobody(value: str) -> bool:
+def is_placeholder_number(value: str) -> bool:
     """Return whether a number is a placeholder, such as 000…, 999-99-9999, 123456789 or "unknown"."""
     plain = _letters(value)
     digits = _NUMBER_PREFIX.sub("", plain)
@@ -237,7 +241,7 @@ def names_nobody(value: str) -> bool:
 
 def _counts(identifier: Mapping[str, Any], named: frozenset[str]) -> bool:
     system, value = identifier.get("system"), identifier.get("value")
-    if not system or not value or identifier.get("use") == _PASSING_USE or names_nobody(value):
+    if not system or not value or identifier.get("use") == _PASSING_USE or is_placeholder_number(value):
         return False
     kind = identifier.get("type", {})
     codings = kind.get("coding", [])
@@ -245,11 +249,11 @@ def _counts(identifier: Mapping[str, Any], named: frozenset[str]) -> bool:
     if any(_OTHERS_WORDS.search(folded(text)) for text in said):
         return False
     if named:
-        return numbering(system) in named
+        return normalise_system(system) in named
     codes = {
         coding["code"].upper()
         for coding in codings
-        if "code" in coding and numbering(coding.get("system", "")) in _TYPE_SYSTEMS
+        if "code" in coding and normalise_system(coding.get("system", "")) in _TYPE_SYSTEMS
     }
     if codes - {_INTERNAL}:
         return codes <= {_MEDICAL_RECORD, _INTERNAL}

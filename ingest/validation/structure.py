@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from consilium.formats.fhir import primitives
 from consilium.formats.fhir.definitions import ElementDefinition, TypeDefinition, resource_types, types
-from consilium.ingest.validation.bindings import has_code_of, unbound
+from consilium.ingest.validation.bindings import binding_violation, has_code_of
 from consilium.ingest.validation.problems import PROBLEMS_MAX, shown
 
 _NOTHING: Final[list[Any]] = []
@@ -173,7 +173,7 @@ class _Walk:
                 self.remark(where, reason)
                 return
             if reason is None and element.binding is not None:
-                reason = unbound(value, element.type, element.binding)
+                reason = binding_violation(value, element.type, element.binding)
             if reason is None and element.form is not None and not element.form.fullmatch(value):
                 reason = f"{shown(value)} is not a code of the form that {element.name} must have"
             if reason is not None:
@@ -186,7 +186,7 @@ class _Walk:
         if not isinstance(value, dict):
             return
         if element.binding is not None:
-            reason = unbound(value, element.type, element.binding)
+            reason = binding_violation(value, element.type, element.binding)
             if reason is not None and has_code_of(value, element.type, element.binding):
                 self.remark(where, reason)
             elif reason is not None:

@@ -14,30 +14,30 @@ from consilium.appkit import plugins
 from consilium.config.loader import Config
 from consilium.config.staff_names import StaffNames
 from consilium.contracts.access import readings
-from consilium.contracts.kernel.letters import LetterKind
+from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.records.tombstones import patient_erased
 from consilium.gateway.app import erasure as endpoint
 from consilium.gateway.core.settings import FOLDER as ENDPOINT_FOLDER
 from consilium.ingest.queue import erasure as receiving
-from consilium.node.app.startup import Parts
+from consilium.node.app.startup import NodeResources
 from consilium.node.consensus.freshness import Freshness
 from consilium.node.consensus.membership import reaches_quorum
 from consilium.node.custody.custody import Custody, CustodyLimits
 from consilium.node.custody.emergency.oversight import Oversight
-from consilium.node.custody.emergency.summaries import SummaryDesk
+from consilium.node.custody.emergency.summaries import SummaryService
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.local_reads.committer import ReadingsCommitter
 from consilium.node.custody.local_reads.log import OwnReadingLog
-from consilium.node.custody.local_reads.service import OwnRecordsDesk
+from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
 from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
-from consilium.node.services.patient_index.service import PatientDesk
-from consilium.node.services.private_data.forwarding import LetterPost
-from consilium.node.services.private_data.service import LetterDesk
-from consilium.node.services.private_data.sweep import LetterSweep
-from consilium.node.services.staff_directory.service import StaffDesk
+from consilium.node.services.patient_index.service import PatientIndexService
+from consilium.node.services.private_data.forwarding import PrivateDataForwarder
+from consilium.node.services.private_data.service import PrivateDataService
+from consilium.node.services.private_data.sweep import PrivateDataSweep
+from consilium.node.services.staff_directory.service import StaffDirectory
 from consilium.storage.chain import ChainStore
 
 
@@ -47,7 +47,7 @@ class Institution:
     def __init__(
         self,
         config: Config,
-        parts: Parts,
+        parts: NodeResources,
         *,
         peers: Peers,
         submitter: Submitter | None,
@@ -59,9 +59,9 @@ class Institution:
         executor, store = parts.executor, parts.executor.store
         key = parts.key.public
         self._config, self._wallet, self._chain = config, parts.wallet, store
-        self._summaries: SummaryDesk | None = None
+        self._summaries: SummaryService | None = None
         if parts.wallet is not None:
-            self._summaries = SummaryDesk(
+            self._summaries = SummaryService(
                 folder=config.data_dir / "emergency",
                 wallet=parts.wallet,
                 chain_id=store.chain_id,
@@ -70,7 +70,7 @@ class Institution:
                 clock=parts.clock,
                 idle_ms=lambda: freshness.idle_ms,
             )
-        self.patients = PatientDesk(
+        self.patients = PatientIndexService(
             folder=config.data_dir / PATIENTS_FOLDER,
             wallet=parts.wallet,
             chain_id=store.chain_id,
@@ -94,7 +94,7 @@ class Institution:
             clock_ms=parts.clock,
         )
         self._letters = parts.custody.letters
-        desk = LetterDesk(
+        desk = PrivateDataService(
             chain_id=store.chain_id,
             ledger=LedgerReader(store),
             kinds=lambda: letter_kinds(store),
@@ -104,10 +104,10 @@ class Institution:
             confirm=freshness.confirm,
             next_block=next_block,
         )
-        self.letters = LetterPost(
+        self.letters = PrivateDataForwarder(
             desk, peers, about, lambda: {one.key for one in executor.context.validators.validators}
         )
-        self._letter_sweep = LetterSweep(
+        self._letter_sweep = PrivateDataSweep(
             chain=store,
             time_ms=lambda: store.tip.time_ms,
             kinds=lambda: letter_kinds(store),
@@ -126,11 +126,11 @@ class Institution:
             submitter=submitter,
             counted=metrics.emergencies.looked,
         )
-        self.own_records: OwnRecordsDesk | None = None
+        self.own_records: LocalReadService | None = None
         self._committer: ReadingsCommitter | None = None
         if parts.wallet is not None and submitter is not None:
             institution = parts.wallet.identity
-            self.own_records = OwnRecordsDesk(
+            self.own_records = LocalReadService(
                 log=OwnReadingLog(parts.shares_disk, institution, readings.log_of(store.state, institution)),
                 wallet=parts.wallet,
                 chain_id=store.chain_id,
@@ -147,9 +147,9 @@ class Institution:
                 counted=metrics.own_readings,
             )
 
-        self.staff: StaffDesk | None = None
+        self.staff: StaffDirectory | None = None
         if parts.wallet is not None:
-            self.staff = StaffDesk(
+            self.staff = StaffDirectory(
                 names=StaffNames(config.folder),
                 wallet=parts.wallet,
                 chain=store,

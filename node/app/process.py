@@ -13,12 +13,12 @@ import structlog
 
 from consilium.config.loader import Config
 from consilium.config.port_owners import require_free_ports
-from consilium.config.reload import Reloads
+from consilium.config.reload import ConfigReloader
 from consilium.node.app.wiring import run_node
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.signals import Deadline, heard, until_eof
-from consilium.runtime.threads import PartedThreads, share_interpreter
+from consilium.runtime.threads import ComponentExecutor, share_interpreter
 
 HALTED_STATUS: Final = 4
 
@@ -37,8 +37,8 @@ def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[M
     deadline = Deadline()
 
     async def serve() -> None:
-        stop, loop, reloads = asyncio.Event(), asyncio.get_running_loop(), Reloads(config)
-        loop.set_default_executor(PartedThreads())
+        stop, loop, reloads = asyncio.Event(), asyncio.get_running_loop(), ConfigReloader(config)
+        loop.set_default_executor(ComponentExecutor())
 
         def on_loop(what: Callable[[], object]) -> None:
             with contextlib.suppress(RuntimeError):  # The loop is closed, so the node has stopped.

@@ -34,13 +34,13 @@ from consilium.storage.chain import ChainStore
 from consilium.storage.isolated import IsolatedStore
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
-from consilium.storage.vault.private_data import LetterIndex
+from consilium.storage.vault.private_data import PrivateDataIndex
 
 PASSPHRASE_VARIABLE: Final = INSTITUTION_VARIABLE
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
+class NodeResources:
     """The resources that a thread opens from disk before the event loop's objects are built."""
 
     genesis: Genesis
@@ -60,7 +60,7 @@ class Parts:
     custody: CustodyStores
 
 
-def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts:
+def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeResources:
     """Open a node's files; `stack` closes them. Raises Refused `config.*`, `store.*`, `promise.*`, `wallet.*`,
     `clock.*`, `classification.bad_table`."""
     table_of(config)  # Report a mistake in the table now, rather than during the next import.
@@ -78,7 +78,7 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts
     chain = ChainStore(
         stores.chain, genesis.chain_id, node_cache_bytes=config.storage.trie_cache_bytes, ring=ring
     )
-    return Parts(
+    return NodeResources(
         genesis=genesis,
         clock=clock,
         test_clock=test_clock,
@@ -96,12 +96,12 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts
             shares=ShareVault(shares_disk),
             releases=ReleaseJournal(shares_disk),
             index=vault_disk,
-            letters=LetterIndex(vault_disk),
+            letters=PrivateDataIndex(vault_disk),
         ),
     )
 
 
-def make_mempool(config: Config, parts: Parts) -> Mempool:
+def make_mempool(config: Config, parts: NodeResources) -> Mempool:
     """Create the mempool, preloaded with the vote log's batches, which peers may request."""
     section = config.mempool
     limits = MempoolLimits(section.transactions_max, section.bytes_max)
@@ -112,7 +112,7 @@ def make_mempool(config: Config, parts: Parts) -> Mempool:
     return pool
 
 
-def make_replica(config: Config, parts: Parts) -> Replica:
+def make_replica(config: Config, parts: NodeResources) -> Replica:
     """Create the consensus replica from the chain tip and the vote log."""
     section = config.consensus
     return Replica(

@@ -22,7 +22,7 @@ from consilium.appkit import contract_digests, plugins
 from consilium.config import gateway_address
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config, with_ports, write_ports
-from consilium.config.reload import Reloads
+from consilium.config.reload import ConfigReloader
 from consilium.consensus.io import Now
 from consilium.consensus.restart import NEVER
 from consilium.contracts.network.ballot import newest_key
@@ -31,29 +31,29 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Contradicted, InvariantBroken, PeerFault, Refused, sole_error
 from consilium.node.app.institution import Institution
 from consilium.node.app.router import Router
-from consilium.node.app.startup import Parts, make_mempool, make_replica, open_parts
+from consilium.node.app.startup import NodeResources, make_mempool, make_replica, open_parts
 from consilium.node.app.supervision import Supervisor, is_contradiction
 from consilium.node.consensus.broadcast import Broadcasts
 from consilium.node.consensus.driver import Driver
+from consilium.node.consensus.duplicate_key import DuplicateKeyWatch
 from consilium.node.consensus.evidence_reporter import EvidenceQueue, EvidenceReporter
 from consilium.node.consensus.executor import Commit
 from consilium.node.consensus.freshness import ASKABLE, KINDS as FRESHNESS_KINDS, Freshness
 from consilium.node.consensus.inbox import Inbox
 from consilium.node.consensus.joining import Joining
+from consilium.node.consensus.key_grace import ReplacedKeyGrace
 from consilium.node.consensus.member_names import voted_ever, voted_now
 from consilium.node.consensus.membership import MEMBERS_MAX, absent, may_change_members, members, reached
-from consilium.node.consensus.parting import Parting
 from consilium.node.consensus.quorum_watch import QuorumWatch
 from consilium.node.consensus.restart import KINDS as RESTART_KINDS, Restart
 from consilium.node.consensus.rule_watch import RuleWatch
-from consilium.node.consensus.standing import Standing
-from consilium.node.consensus.twin_watch import TwinWatch
+from consilium.node.consensus.validator_status import Standing
 from consilium.node.custody.custody import KINDS as ENVELOPE_KINDS
-from consilium.node.membership.invitations.handler import Reception
-from consilium.node.membership.invitations.on_the_way import OnTheWay
+from consilium.node.membership.invitations.admission_poller import AdmissionPoller
+from consilium.node.membership.invitations.handler import InvitationHandler
 from consilium.node.membership.invitations.progress import Ledger
 from consilium.node.membership.keys import node_key
-from consilium.node.membership.keys.expiry import EndingWatch
+from consilium.node.membership.keys.expiry import ExpiryWatch
 from consilium.node.mempool.signatures import Checker
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
@@ -63,7 +63,7 @@ from consilium.node.portal.pages import Pages, shown_at
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.documents import DocumentRoutes
-from consilium.node.rpc.institutions import SealedAnswers
+from consilium.node.rpc.institutions import EncryptedCallHandler
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.released_files import ReleasedFiles
 from consilium.node.rpc.server import RpcServer
@@ -73,19 +73,19 @@ from consilium.node.rpc.streams import BackupStream, VaultStreams
 from consilium.node.rpc.submissions import Submissions
 from consilium.node.services.private_data.forwarding import KINDS as LETTER_KINDS, PASSES_ON as LETTERS
 from consilium.node.services.proxy.forwarding import KINDS as CALL_KINDS, PASSES_ON as CALLS, InstitutionCalls
-from consilium.node.services.relay.service import CarryingDesk
+from consilium.node.services.relay.service import RelayService
 from consilium.node.services.signaling.relays import RelayServers
-from consilium.node.services.signaling.service import RoomDesk
+from consilium.node.services.signaling.service import SignalingService
 from consilium.node.stores.backup import backup
 from consilium.node.stores.disk import OpenStores, note_contradiction, open_stores
 from consilium.node.stores.housekeeping import Housekeeper
-from consilium.node.stores.promises import PromiseKeeper
-from consilium.node.stores.searching import search
+from consilium.node.stores.promises import VoteLogWriter
+from consilium.node.stores.state_scan import search
 from consilium.node.sync.read_throttle import ReadThrottle
 from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS, Snapshots
 from consilium.node.sync.synchroniser import Synchroniser
 from consilium.p2p.mesh import Address, Mesh, MeshPolicy
-from consilium.runtime.logging.setup import know, log_state
+from consilium.runtime.logging.setup import log_state, register_log_names
 from consilium.runtime.threads import AGREEMENT, own_threads
 
 TICK_S: Final = 1.0
@@ -112,7 +112,7 @@ async def run_node(
     stop: asyncio.Event,
     stores: OpenStores = open_stores,
     mesh: type[Mesh] = Mesh,
-    reloads: Reloads | None = None,
+    reloads: ConfigReloader | None = None,
 ) -> None:
     """Run a node until `stop` is set, using the stores that `stores` opens and the transport `mesh`.
 
@@ -149,7 +149,9 @@ class _Node:
     all objects exist.
     """
 
-    def __init__(self, config: Config, parts: Parts, mesh: type[Mesh], reloads: Reloads | None) -> None:
+    def __init__(
+        self, config: Config, parts: NodeResources, mesh: type[Mesh], reloads: ConfigReloader | None
+    ) -> None:
         self._config = config
         self._reloads = reloads
         self._supervisor = Supervisor()
@@ -163,7 +165,7 @@ class _Node:
         self._checker = Checker(config.node.checking_processes)
         self._read_throttle = ReadThrottle()
         first = members(parts.executor, config.p2p.peers)
-        self._parting = Parting(first)
+        self._parting = ReplacedKeyGrace(first)
         self._mesh = mesh(
             key=parts.key,
             chain_id=parts.genesis.chain_id,
@@ -199,7 +201,7 @@ class _Node:
             staleness_max_ms=config.custodian.release_staleness_max_ms,
         )
         self._clock.follow(self._freshness.time.now_ms)
-        self._promises = PromiseKeeper(parts.stores.promises, partial(self._metrics.synced, "promise"))
+        self._promises = VoteLogWriter(parts.stores.promises, partial(self._metrics.synced, "promise"))
         self._broadcasts = Broadcasts(self._mesh, executor)
         self._quorum_watch = QuorumWatch(
             lambda: reached(executor, parts.key.public, self._mesh.connected()),
@@ -207,7 +209,7 @@ class _Node:
             lambda: executor.context.validators,
             validates=config.node.role == "validator",
         )
-        self._twin_watch = TwinWatch()
+        self._twin_watch = DuplicateKeyWatch()
         self._inbox = Inbox()
         self._evidence = EvidenceQueue(parts.key.public)
         self._synchroniser = Synchroniser(
@@ -294,7 +296,7 @@ class _Node:
     def _build_joining(self) -> None:
         """Build invitation handling, both as inviter and as invitee."""
         parts, executor = self._parts, self._parts.executor
-        self._reception = Reception(
+        self._reception = InvitationHandler(
             config=self._config,
             chain_id=parts.genesis.chain_id,
             ledger=lambda: Ledger(
@@ -307,7 +309,7 @@ class _Node:
             expect=self._mesh.expect,
             reload=self._read_peers,
         )
-        self._on_the_way = OnTheWay(self._config, parts.wallet)
+        self._on_the_way = AdmissionPoller(self._config, parts.wallet)
         self._standing = Standing(parts.key.public, executor, validates=self._config.node.role == "validator")
         self._standing.look()
 
@@ -356,7 +358,7 @@ class _Node:
     def _build_rpc(self) -> None:
         """Build the RPC server, the status report and the metrics."""
         config, parts, store = self._config, self._parts, self._parts.executor.store
-        self._ending = EndingWatch(
+        self._ending = ExpiryWatch(
             lambda: self._config,
             store,
             lambda: parts.executor.context.validators,
@@ -403,7 +405,7 @@ class _Node:
             self._mesh.about_peer,
             lambda: parts.executor.context.validators.validators,
         )
-        carrying = CarryingDesk(
+        carrying = RelayService(
             config.carrying,
             wallet=parts.wallet,
             executor=parts.executor,
@@ -411,7 +413,7 @@ class _Node:
             ledger=self._submissions,
             clock_ms=self._clock,
         )
-        rooms = RoomDesk(
+        rooms = SignalingService(
             own=None if parts.wallet is None else parts.wallet.identity,
             is_first=lambda: self._calls.is_first,
             chain_id=store.chain_id,
@@ -441,7 +443,7 @@ class _Node:
         self._sealed_answers = (
             None
             if parts.wallet is None
-            else SealedAnswers(
+            else EncryptedCallHandler(
                 parts.wallet.encryption, service, METHODS, metrics=self._metrics, on_broken=self._break
             )
         )
@@ -597,7 +599,7 @@ class _Node:
         state = self._parts.executor.store.state
         self._names.update({key: name for key, name in (voted or {}).items() if not self._names.get(key)})
         self._names.update({newest_key(state, key): name for key, name in self._names.items()})
-        know({**self._names, self._parts.key.public: self._config.node.name})
+        register_log_names({**self._names, self._parts.key.public: self._config.node.name})
 
     async def _reload(self, fresh: Config) -> None:
         """Apply the reloadable settings (`reloading.NODE`) of a new configuration."""

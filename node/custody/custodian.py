@@ -35,7 +35,7 @@ from consilium.client.crypto.release import (
 )
 from consilium.client.crypto.sharing import PARCEL_BYTES_MAX, CompartmentKey, ShareParcel
 from consilium.client.operations.charts.access import release_digest
-from consilium.client.rpc.answers import Released
+from consilium.client.rpc.results import Released
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import access
 from consilium.contracts.access.access import (
@@ -52,11 +52,7 @@ from consilium.ledger.block import Header
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.node.custody.releasing import (
-    Page,
-    from_place,
-    place_of,
-)
+from consilium.node.custody.release_page import Page, from_place, place_of
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
@@ -120,7 +116,7 @@ class ReleasedFile(NamedTuple):
     size: int
 
 
-class OpenedShares:
+class ShareCache:
     """A thread-safe in-memory cache of decrypted key shares. The eraser also removes entries from it."""
 
     def __init__(self) -> None:
@@ -161,7 +157,7 @@ class Custodian:
         journal: ReleaseJournal,
         staleness_max_ms: int,
         clock_ms: Callable[[], int],
-        opened: OpenedShares | None = None,
+        opened: ShareCache | None = None,
         require_current: Callable[[int], None] | None = None,
     ) -> None:
         """`require_current` rejects a tip that a quorum has not recently confirmed.
@@ -179,13 +175,13 @@ class Custodian:
         self._journal = journal
         self._staleness_max_ms = staleness_max_ms
         self._clock_ms = clock_ms
-        self._opened = OpenedShares() if opened is None else opened
+        self._opened = ShareCache() if opened is None else opened
         self._require_current = require_current or self._require_recent
 
     def deposit(self, parcel: bytes) -> None:
         """Store a key share, if the chain assigns it to this institution and it matches the committed polynomial.
 
-        It is durable on return. Raises Refused `custodian.not_ours`, and the errors of `sharing.open_parcel`.
+        It is durable on return. Raises Refused `custodian.not_ours`, and the errors of `sharing.decrypt_key_share`.
         """
         if len(parcel) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
             raise Refused("codec.oversized", f"an encrypted key share has at most {PARCEL_BYTES_MAX} bytes")
@@ -518,7 +514,7 @@ class Custodian:
             raise Refused("custodian.not_ours", f"compartment {compartment.hex()} epoch {number}")
         index = epoch.custodians.index(self._wallet.identity) + 1
         key = CompartmentKey(self._chain_id, compartment, number, tuple(epoch.commitments))
-        return sharing.open_parcel(parcel, self._wallet.encryption, key, index)
+        return sharing.decrypt_key_share(parcel, self._wallet.encryption, key, index)
 
 
 def _is_of_others(state: StateReader, identifier: bytes, kept: dict[tuple[bytes, int], bool]) -> bool:

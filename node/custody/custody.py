@@ -17,22 +17,22 @@ from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.state import StateReader
 from consilium.node.consensus.executor import Executor
-from consilium.node.custody.custodian import Custodian, OpenedShares
+from consilium.node.custody.custodian import Custodian, ShareCache
 from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.erasure_guard import ErasureGuard, GuardedShares, GuardedVault
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.release_reporter import ReleaseReporter
-from consilium.node.custody.replication import KINDS as KINDS, Confirms, Replicator
+from consilium.node.custody.replication import KINDS as KINDS, FreshnessCheck, Replicator
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
 from consilium.storage.kv import KeyValue
-from consilium.storage.owed import OwedErasures
+from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.anchors import AnchorIndex
 from consilium.storage.vault.port import EnvelopeStore
-from consilium.storage.vault.private_data import LetterIndex
+from consilium.storage.vault.private_data import PrivateDataIndex
 
 LOOK_S: Final = 2.0
 """The interval between checks for changes in the stored key shares."""
@@ -51,7 +51,7 @@ class CustodyStores:
     shares: ShareVault
     releases: ReleaseJournal
     index: KeyValue
-    letters: LetterIndex
+    letters: PrivateDataIndex
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,11 +85,11 @@ class Custody:
         limits: CustodyLimits,
         metrics: Metrics,
         clock_ms: Callable[[], int],
-        freshness: Confirms,
+        freshness: FreshnessCheck,
     ) -> None:
         chain, anchors = executor.store, AnchorIndex(stores.index)
         institution = None if wallet is None else wallet.identity
-        opened = OpenedShares()
+        opened = ShareCache()
         self._metrics = metrics
         self._freshness = freshness
         self._eraser = Eraser(
@@ -98,7 +98,7 @@ class Custody:
             vault=stores.vault,
             shares=stores.shares,
             index=anchors,
-            owed=OwedErasures(stores.index),
+            owed=PendingErasures(stores.index),
             submitter=submitter,
             forget_share=opened.forget,
             clear_beside=clear_beside,
@@ -120,7 +120,7 @@ class Custody:
         guard = ErasureGuard(anchors, lambda: chain.state, lambda: self._replicator.current)
         self.vault: EnvelopeStore = GuardedVault(stores.vault, guard)
         self.custodian: Custodian | None = None
-        self._readable_alone = ReadableAlone(stores.shares, lambda: chain.state)
+        self._readable_alone = SingleShareCounter(stores.shares, lambda: chain.state)
         self._release_reporter: ReleaseReporter | None = None
         if wallet is not None:
             self.custodian = Custodian(
@@ -196,7 +196,7 @@ class Custody:
         return parts
 
 
-class ReadableAlone:
+class SingleShareCounter:
     """Counts the compartments held here whose threshold is one share (k = 1), for a status warning."""
 
     def __init__(self, shares: ShareVault, state: Callable[[], StateReader]) -> None:

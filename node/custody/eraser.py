@@ -14,11 +14,7 @@ from typing import Final, Protocol
 import structlog
 
 from consilium.contracts.access import consent
-from consilium.contracts.erasure.forgetting import (
-    ERASURES,
-    AttestErasure,
-    Erased,
-)
+from consilium.contracts.erasure.erasure_types import ERASURES, AttestErasure, Erased
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import (
     records,
@@ -28,12 +24,12 @@ from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
-from consilium.node.mempool.submitter import Submits
+from consilium.node.mempool.submitter import OperationSubmitter
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
-from consilium.storage.owed import OwedErasures
+from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.vault.anchors import BEFORE_ALL, AnchorIndex
 from consilium.storage.vault.port import EnvelopeStore
 
@@ -80,8 +76,8 @@ class Eraser:
         vault: EnvelopeStore,
         shares: Shares,
         index: AnchorIndex,
-        owed: OwedErasures,
-        submitter: Submits | None = None,
+        owed: PendingErasures,
+        submitter: OperationSubmitter | None = None,
         forget_share: Callable[[bytes, int], None] = lambda compartment, epoch: None,
         clear_beside: Callable[[], object] = lambda: None,
     ) -> None:

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
-from consilium.client.rpc.answers import Released
+from consilium.client.rpc.results import Released
 from consilium.client.session import Session
 from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, middle, needed_height
 from consilium.contracts.people.identity import IDENTITIES

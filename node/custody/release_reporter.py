@@ -21,9 +21,9 @@ from consilium.contracts.access.disclosures import (
 )
 from consilium.contracts.registry import operation
 from consilium.ledger.execution import OK
-from consilium.node.mempool.submitter import Submits
+from consilium.node.mempool.submitter import OperationSubmitter
 from consilium.runtime.retry import Retry
-from consilium.storage.releases import ReleaseJournal, Untold
+from consilium.storage.releases import PendingRelease, ReleaseJournal
 
 GATHER_S: Final = 1.0
 """How long releases are collected into a batch."""
@@ -49,7 +49,7 @@ class ReleaseReporter:
     def __init__(
         self,
         journal: ReleaseJournal,
-        submitter: Submits,
+        submitter: OperationSubmitter,
         clock_ms: Callable[[], int],
         *,
         told: Callable[[str, int], None] = lambda outcome, count: None,
@@ -108,7 +108,7 @@ class ReleaseReporter:
             heard = heard and (single == OK or single in HOPELESS)
         return heard
 
-    async def _say(self, batch: Sequence[Untold]) -> str:
+    async def _say(self, batch: Sequence[PendingRelease]) -> str:
         releases = [
             AttestedRelease(
                 transaction=one.key.transaction,

@@ -20,7 +20,7 @@ import structlog
 from consilium.client.crypto.envelope import HEAD_LENGTH_BYTES, parse_head
 from consilium.client.crypto.record_streams import head_length
 from consilium.consensus.freshness import Newest
-from consilium.contracts.erasure import forgetting
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel import keys
 from consilium.contracts.records import (
     records,
@@ -44,7 +44,7 @@ from consilium.storage.vault.anchors import AnchoredInState, AnchorIndex
 from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore, is_whole
 
 KINDS: Final = (Kind.ENVELOPE_REQUEST, Kind.ENVELOPE_PIECE)
-FOLLOWED: Final = (records.ANCHORED.name, forgetting.CARRIED.name)
+FOLLOWED: Final = (records.ANCHORED.name, erasure_types.CARRIED.name)
 EVENTS_PAGE: Final = 1_000
 STATE_PAGE: Final = 2_000
 SWEEP_DIGESTS: Final = 64
@@ -105,7 +105,7 @@ def _holders(identifier: bytes, state: StateReader) -> _Holders | None:
     return _Holders(record.envelope, frozenset([record.author, *custodians]), erased)
 
 
-class Confirms(Protocol):
+class FreshnessCheck(Protocol):
     """Checks that this node has every decided block. `node.consensus.freshness.Freshness` implements it."""
 
     async def confirm(self) -> None:
@@ -150,7 +150,7 @@ class Replicator:
         grace_ms: int,
         eraser: Eraser,
         key: bytes,
-        freshness: Confirms | None = None,
+        freshness: FreshnessCheck | None = None,
         is_letter: Callable[[bytes], bool] = lambda digest: False,
     ) -> None:
         self._freshness = freshness
@@ -279,8 +279,8 @@ class Replicator:
         anchored: list[tuple[bytes, bytes]] = []
         own: dict[bytes, bytes] = {}
         for _, event in page:
-            if event.kind == forgetting.CARRIED.name:
-                self._eraser.apply(codec.decode(event.data, forgetting.Erased, EVENT_BYTES_MAX))
+            if event.kind == erasure_types.CARRIED.name:
+                self._eraser.apply(codec.decode(event.data, erasure_types.Erased, EVENT_BYTES_MAX))
                 continue
             identifier = _anchored_in.decode(event.data).record
             raw = tip.get(keys.RECORD + identifier)

@@ -73,7 +73,7 @@ class _Lost(Exception):
     """The verifier process exited before responding."""
 
 
-class _Piece(NamedTuple):
+class _VerifyRequest(NamedTuple):
     """A group of claims and the future for their results, one byte each as in `crypto.verify_claims`."""
 
     claims: bytes
@@ -92,14 +92,14 @@ class _Process(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._idle = idle
         self._transport: asyncio.WriteTransport | None = None
-        self._asked: deque[_Piece] = deque()
+        self._asked: deque[_VerifyRequest] = deque()
         self.claims = 0
         """The number of outstanding claims."""
         self._found = b""
         self._heard_s = 0.0
         self.lost = asyncio.Event()
 
-    def ask(self, piece: _Piece) -> None:
+    def ask(self, piece: _VerifyRequest) -> None:
         """Send a request. Its future gets the result or a `_Lost` error."""
         if self._transport is None or self.lost.is_set():
             _lose(piece)
@@ -155,7 +155,7 @@ class _Process(asyncio.Protocol):
             _lose(self._asked.popleft())
 
 
-class _Turns:
+class _DecodeBudget:
     """Limits the bytes decoded per event loop iteration across all callers, first come, first served."""
 
     def __init__(self) -> None:
@@ -189,9 +189,9 @@ class Checker:
     def __init__(self, processes: int = 0) -> None:
         self._processes = processes
         self._alive: list[_Process] = []
-        self._batches: deque[_Piece] = deque()
-        self._others: deque[_Piece] = deque()
-        self._batch_turns, self._other_turns = _Turns(), _Turns()
+        self._batches: deque[_VerifyRequest] = deque()
+        self._others: deque[_VerifyRequest] = deque()
+        self._batch_turns, self._other_turns = _DecodeBudget(), _DecodeBudget()
         self._ahead = 0
         """The number of batch claims served ahead of waiting client claims, net of the clients' share."""
 
@@ -227,7 +227,7 @@ class Checker:
         return batch_of(batch, digest, raw, verified)
 
     async def _verified(
-        self, raws: Sequence[bytes], chain_id: bytes, queue: deque[_Piece], turns: _Turns
+        self, raws: Sequence[bytes], chain_id: bytes, queue: deque[_VerifyRequest], turns: _DecodeBudget
     ) -> list[Verified[Transaction] | Refused]:
         if len(raws) <= INLINE_TRANSACTIONS_MAX:
             return verify_all(raws, chain_id)
@@ -239,11 +239,11 @@ class Checker:
         good = iter(await self._check(pieces, queue))
         return [one if isinstance(one, Refused) else _found(one, bool(next(good))) for one in opened]
 
-    async def _check(self, claims: Sequence[bytes], queue: deque[_Piece]) -> bytes:
+    async def _check(self, claims: Sequence[bytes], queue: deque[_VerifyRequest]) -> bytes:
         """Verify groups of claims, and return one result byte per claim."""
         if not self._alive:
             return await checked(verify_claims, b"".join(claims))
-        pieces = [_Piece(one, asyncio.get_running_loop().create_future()) for one in claims]
+        pieces = [_VerifyRequest(one, asyncio.get_running_loop().create_future()) for one in claims]
         queue.extend(pieces)
         self._hand_out()
         try:
@@ -270,7 +270,7 @@ class Checker:
             if not piece.answer.done():  # The caller may have been cancelled.
                 process.ask(piece)
 
-    def _next(self) -> _Piece:
+    def _next(self) -> _VerifyRequest:
         """Return the next queued request, preferring batches unless clients are due their share."""
         if self._others and (not self._batches or self._ahead >= BATCHES_SHARE * CLAIMS_MAX):
             piece = self._others.popleft()
@@ -325,7 +325,7 @@ def _owed(process: _Process) -> int:
     return process.claims
 
 
-def _lose(piece: _Piece) -> None:
+def _lose(piece: _VerifyRequest) -> None:
     if not piece.answer.done():
         piece.answer.set_exception(_Lost())
 

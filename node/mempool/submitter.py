@@ -21,7 +21,7 @@ NONCE_BYTES: Final = 16
 REVOKED: Final = "identity.key_not_authorised"
 
 
-class Entrance(Protocol):
+class TransactionAdmission(Protocol):
     """Admits transactions at this node and reports their outcomes."""
 
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]: ...
@@ -29,7 +29,7 @@ class Entrance(Protocol):
     async def wait(self, transaction: bytes, timeout_s: float, certified: bool) -> Committed: ...
 
 
-class Submits(Protocol):
+class OperationSubmitter(Protocol):
     """Submits operations for an institution, through `Submitter` or a session with a remote node."""
 
     async def submit(self, operation: Operation) -> str:
@@ -44,7 +44,7 @@ class Submitter:
         self,
         wallet: Wallet,
         chain_id: bytes,
-        entrance: Entrance,
+        entrance: TransactionAdmission,
         tip_ms: Callable[[], int],
         clock_ms: Callable[[], int],
     ) -> None:

@@ -17,12 +17,12 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from consilium.node.custody.local_reads.committer import Owed
+from consilium.node.custody.local_reads.committer import ReadBacklog
 from consilium.node.metrics.descriptions import named
 from consilium.node.metrics.emergency import EmergencyMetrics
 from consilium.p2p.frame import Lane
 from consilium.p2p.metrics import MeshMetrics
-from consilium.storage.vault.private_data import LetterTotals
+from consilium.storage.vault.private_data import PrivateDataTotals
 
 CONTENT_TYPE: Final = CONTENT_TYPE_LATEST
 
@@ -38,7 +38,7 @@ _COUNTS: Final = (0, 1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10
 _log = structlog.get_logger("consilium.metrics")
 
 
-class _Careful(Collector):
+class _SafeCollector(Collector):
     """A collector wrapper that logs failures, so that one failing collector does not break the scrape."""
 
     def __init__(self, inner: Collector) -> None:
@@ -53,7 +53,7 @@ class _Careful(Collector):
         yield from found
 
 
-class _Running(Collector):
+class _MeshCollector(Collector):
     """Collects the counters of the mesh and the consensus driver."""
 
     def __init__(self, mesh: MeshMetrics, view_changes: Callable[[], int]) -> None:
@@ -84,7 +84,7 @@ class _Running(Collector):
         yield lost
 
 
-class _Syncing(Collector):
+class _SyncCollector(Collector):
     """Collects snapshot synchronisation progress."""
 
     def __init__(self, status: Callable[[], dict[str, Any]]) -> None:
@@ -103,7 +103,7 @@ class _Syncing(Collector):
             yield GaugeMetricFamily(*named(name), value=value)
 
 
-class _Ending(Collector):
+class _ExpiryCollector(Collector):
     """Collects the time until certificates and other items expire."""
 
     def __init__(self, soon: Callable[[], int], left_s: Callable[[], Mapping[str, float]]) -> None:
@@ -131,24 +131,24 @@ class _Disks(Collector):
             yield GaugeMetricFamily(*named("consilium_disk_warning"), value=int(bool(usage["warning"])))
 
 
-class Watching(Protocol):
+class MissingRulesSource(Protocol):
     """Reports the approved contract versions that this program lacks."""
 
     @property
     def missing(self) -> Sequence[object]: ...
 
 
-class _Lacking(Collector):
+class _MissingRulesCollector(Collector):
     """Collects the number of missing contract versions."""
 
-    def __init__(self, watch: Watching) -> None:
+    def __init__(self, watch: MissingRulesSource) -> None:
         self._watch = watch
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
         yield GaugeMetricFamily(*named("consilium_rules_missing"), value=len(self._watch.missing))
 
 
-class _Beside(Collector):
+class _FailureCollector(Collector):
     """Collects the failing components and dropped log lines."""
 
     def __init__(self, failing: Callable[[], int], lines_dropped: Callable[[], int]) -> None:
@@ -174,7 +174,7 @@ class _Clock(Collector):
             yield GaugeMetricFamily(*named("consilium_confirmed_age_seconds"), value=confirmed_ms / 1000)
 
 
-class Untold(Protocol):
+class UnattestedReleases(Protocol):
     """A custodian's count of verdicts with unattested releases, and the time of the oldest in milliseconds."""
 
     @property
@@ -184,10 +184,12 @@ class Untold(Protocol):
     def untold_since_ms(self) -> int | None: ...
 
 
-class _Owing(Collector):
+class _AttestationCollector(Collector):
     """Collects a custodian's unattested releases and erasures."""
 
-    def __init__(self, releases: Untold, unattested: Callable[[], int], clock_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, releases: UnattestedReleases, unattested: Callable[[], int], clock_ms: Callable[[], int]
+    ) -> None:
         self._releases = releases
         self._unattested = unattested
         self._clock_ms = clock_ms
@@ -203,10 +205,10 @@ class _Owing(Collector):
             yield GaugeMetricFamily(*named(name), value=value)
 
 
-class _Letters(Collector):
+class _PrivateDataCollector(Collector):
     """Collects the count and size of stored private data."""
 
-    def __init__(self, totals: Callable[[], LetterTotals]) -> None:
+    def __init__(self, totals: Callable[[], PrivateDataTotals]) -> None:
         self._totals = totals
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
@@ -215,7 +217,7 @@ class _Letters(Collector):
         yield GaugeMetricFamily(*named("consilium_letter_bytes"), value=totals.bytes)
 
 
-class Checking(Protocol):
+class VerifierPool(Protocol):
     """Reports the number of running signature verifier processes."""
 
     @property
@@ -235,7 +237,7 @@ class Metrics:
         self._uncommitted = Gauge(*named("consilium_own_readings_uncommitted"), registry=self.registry)
         self._readings_alarm = Gauge(*named("consilium_own_readings_alarm"), registry=self.registry)
 
-    def own_readings(self, owed: Owed) -> None:
+    def own_readings(self, owed: ReadBacklog) -> None:
         """Record the backlog of uncommitted local reads."""
         self._uncommitted.set(owed.count)
         self._readings_alarm.set(int(owed.is_overdue or bool(owed.damage)))
@@ -295,11 +297,11 @@ class Metrics:
 
     def watch(self, mesh: MeshMetrics, view_changes: Callable[[], int]) -> None:
         """Register the mesh and view change counters. Call this once."""
-        self._show(_Running(mesh, view_changes))
+        self._show(_MeshCollector(mesh, view_changes))
 
     def syncing(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the snapshot metrics. Call this once."""
-        self._show(_Syncing(status))
+        self._show(_SyncCollector(status))
 
     def disks(self, usage: Callable[[], Mapping[str, Any]]) -> None:
         """Register the disk metrics. Call this once."""
@@ -307,17 +309,19 @@ class Metrics:
 
     def ending(self, soon: Callable[[], int], left_s: Callable[[], Mapping[str, float]]) -> None:
         """Register the expiry metrics. Call this once."""
-        self._show(_Ending(soon, left_s))
+        self._show(_ExpiryCollector(soon, left_s))
 
-    def owing(self, releases: Untold, unattested: Callable[[], int], clock_ms: Callable[[], int]) -> None:
+    def owing(
+        self, releases: UnattestedReleases, unattested: Callable[[], int], clock_ms: Callable[[], int]
+    ) -> None:
         """Register the metrics for unattested releases and erasures. Call this once."""
-        self._show(_Owing(releases, unattested, clock_ms))
+        self._show(_AttestationCollector(releases, unattested, clock_ms))
 
-    def letters(self, totals: Callable[[], LetterTotals]) -> None:
+    def letters(self, totals: Callable[[], PrivateDataTotals]) -> None:
         """Register the private data metrics. Call this once."""
-        self._show(_Letters(totals))
+        self._show(_PrivateDataCollector(totals))
 
-    def checking(self, checker: Checking) -> None:
+    def checking(self, checker: VerifierPool) -> None:
         """Register the count of signature verifier processes."""
         self._checking.set_function(lambda: checker.process_count)
 
@@ -325,16 +329,16 @@ class Metrics:
         """Register the clock metrics. Call this once."""
         self._show(_Clock(status))
 
-    def rules(self, watch: Watching) -> None:
+    def rules(self, watch: MissingRulesSource) -> None:
         """Register the count of missing contract versions. Call this once."""
-        self._show(_Lacking(watch))
+        self._show(_MissingRulesCollector(watch))
 
     def beside(self, failing: Callable[[], int], lines_dropped: Callable[[], int]) -> None:
         """Register the counts of failing components and dropped log lines. Call this once."""
-        self._show(_Beside(failing, lines_dropped))
+        self._show(_FailureCollector(failing, lines_dropped))
 
     def _show(self, collector: Collector) -> None:
-        self.registry.register(_Careful(collector))
+        self.registry.register(_SafeCollector(collector))
 
     def executed(self, seconds: float) -> None:
         """Record a block's execution time."""

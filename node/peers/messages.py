@@ -12,8 +12,8 @@ from typing import Annotated, Final, Protocol
 import msgspec
 
 from consilium.client.crypto.boxes import BOX_OVERHEAD_BYTES
-from consilium.client.rpc.letters import LETTER_BYTES_MAX
-from consilium.client.rpc.sealed_calls import ANSWER_BYTES_MAX, CALL_BYTES_MAX
+from consilium.client.rpc.encrypted_calls import ANSWER_BYTES_MAX, CALL_BYTES_MAX
+from consilium.client.rpc.private_data_calls import LETTER_BYTES_MAX
 from consilium.consensus.freshness import NEWEST_BYTES_MAX, NEWEST_REQUEST_BYTES_MAX
 from consilium.consensus.messages import MESSAGE_BYTES_MAX
 from consilium.consensus.restart import REQUEST_BYTES_MAX, STATUS_BYTES_MAX

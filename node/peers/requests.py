@@ -28,7 +28,7 @@ UNSENT: Final = bytes(NONCE_BYTES)
 _Ask = TypeVar("_Ask", bound=LetterAsk | CallAsk)
 
 
-class PeerQuestions(Generic[_Ask]):
+class PeerRequests(Generic[_Ask]):
     """Sends and serves peer requests of one type.
 
     `answered` handles incoming ones, and declines by returning None or raising Refused. `at_once` limits

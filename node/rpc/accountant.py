@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from consilium.client.operations.charts.disclosures import accounting_digest
-from consilium.client.rpc.answers import AccountingRow
+from consilium.client.rpc.results import AccountingRow
 from consilium.client.rpc.values import Cursor
 from consilium.contracts.access import (
     access,

@@ -11,28 +11,21 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
-from consilium.client.rpc.answers import (
-    AccountingRow,
-    Committed,
-    EventAt,
-    Released,
-    StoredBlock,
-    Submission,
-)
-from consilium.client.rpc.local_access_log import OwnRequest, ProvedReading
-from consilium.client.rpc.staff_names import Question, SignedNames
+from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
+from consilium.client.rpc.results import AccountingRow, Committed, EventAt, Released, StoredBlock, Submission
+from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
 from consilium.ledger.genesis import Genesis
-from consilium.node.custody.emergency.api import EmergencyDesk
-from consilium.node.services.patient_index.api import FindingDesk
-from consilium.node.services.private_data.api import LetterDesk
-from consilium.node.services.proxy.api import CallDesk
-from consilium.node.services.relay.api import CarryingDesk
-from consilium.node.services.signaling.api import RoomDesk
+from consilium.node.custody.emergency.api import EmergencyService
+from consilium.node.services.patient_index.api import PatientDiscovery
+from consilium.node.services.private_data.api import PrivateDataApi
+from consilium.node.services.proxy.api import CallForwarder
+from consilium.node.services.relay.api import RelayApi
+from consilium.node.services.signaling.api import SignalingApi
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 
-class Settled(NamedTuple):
+class SubmitOutcome(NamedTuple):
     """The outcome of a submitted and awaited transaction.
 
     `committed` is None if it was rejected at admission or timed out.
@@ -69,36 +62,36 @@ class NodeApi(Protocol):
         ...
 
     @property
-    def desk(self) -> EmergencyDesk:
+    def desk(self) -> EmergencyService:
         """The emergency access service."""
         ...
 
     @property
-    def patients(self) -> FindingDesk:
+    def patients(self) -> PatientDiscovery:
         """The patient discovery service."""
         ...
 
     @property
-    def letters(self) -> LetterDesk:
+    def letters(self) -> PrivateDataApi:
         """The private data service."""
         ...
 
     @property
-    def calls(self) -> CallDesk:
+    def calls(self) -> CallForwarder:
         """The service that forwards encrypted calls to other institutions."""
         ...
 
     @property
-    def carrying(self) -> CarryingDesk:
+    def carrying(self) -> RelayApi:
         """The service that relays home users' operations."""
         ...
 
     @property
-    def rooms(self) -> RoomDesk:
+    def rooms(self) -> SignalingApi:
         """The signaling service."""
         ...
 
-    async def open_own(self, asked: OwnRequest) -> bytes:
+    async def open_own(self, asked: LocalAccessRequest) -> bytes:
         """Log a practitioner's local read of the institution's records, then return their encrypted data keys.
 
         Raises Refused `readings.not_yours`, and the errors of `OwnRecordsDesk.open`.
@@ -114,7 +107,7 @@ class NodeApi(Protocol):
         """
         ...
 
-    async def staff_names(self, asked: Question) -> SignedNames:
+    async def staff_names(self, asked: StaffNamesRequest) -> SignedNames:
         """Return the names of the institution's staff that the requester is entitled to see.
 
         Raises Refused `staff.*`, `identity.*`.
@@ -152,7 +145,7 @@ class NodeApi(Protocol):
         """
         ...
 
-    async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[Settled]:
+    async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[SubmitOutcome]:
         """Admit raw transactions, and wait until each is committed or expired, or the timeout passes.
 
         A transaction that was already admitted is awaited like the others.

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from consilium.client.rpc.answers import Committed
+from consilium.client.rpc.results import Committed
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import LEAF_BYTES_MAX, POSTPONED, ReceiptLeaf
@@ -123,7 +123,7 @@ class CommitWaiters:
                 take(transaction, became)
 
 
-class Gathering:
+class OutcomeCollector:
     """Collects the outcomes of several transactions.
 
     `done` is set once none is `missing`; `found` holds those committed.

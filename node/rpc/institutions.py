@@ -14,7 +14,7 @@ import msgspec
 
 from consilium.client.crypto.boxes import BoxKey
 from consilium.client.operations.identity.carrying import CARRY
-from consilium.client.rpc.sealed_calls import (
+from consilium.client.rpc.encrypted_calls import (
     ANSWER_BYTES_MAX,
     CALL_BYTES_MAX,
     SEAL_BYTES,
@@ -79,7 +79,7 @@ ASK: Final = Method(
 """A row of `methods.METHODS`."""
 
 
-class SealedAnswers:
+class EncryptedCallHandler:
     """Decrypts calls with the institution's key `own`, dispatches them to `methods`, and encrypts the responses."""
 
     def __init__(

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.client.rpc import readings as values
-from consilium.client.rpc.local_access_log import RECORDS_MAX, OwnRequest
+from consilium.client.rpc.local_access_log import RECORDS_MAX, LocalAccessRequest
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
 from consilium.contracts.kernel.purposes import PURPOSE_CHARS_MAX
 from consilium.ledger import codec
@@ -40,7 +40,7 @@ class LinesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def open_(context: Context, params: OpenParams) -> Any:
-    asked = OwnRequest(
+    asked = LocalAccessRequest(
         patient=bytes(params.patient),
         reader=bytes(params.reader),
         reader_key=bytes(params.reader_key),

@@ -12,11 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.client.rpc import values as values
-from consilium.client.rpc.answers import (
-    EventAt,
-    Submission,
-    committed_value,
-)
+from consilium.client.rpc.results import EventAt, Submission, committed_value
 from consilium.client.rpc.values import (
     Cursor,
     CursorText,
@@ -26,7 +22,7 @@ from consilium.client.rpc.values import (
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.rpc import emergency, local_reads, patients, private_data, signaling
-from consilium.node.rpc.api import Settled
+from consilium.node.rpc.api import SubmitOutcome
 from consilium.node.rpc.dispatch import (
     Context,
     Empty,
@@ -276,7 +272,7 @@ def _error(code: str, detail: str, retry_after_ms: int | None) -> values.ErrorDa
     return msgspec.structs.replace(refusal_data(Refused(code, detail)), retry_after_ms=retry_after_ms)
 
 
-def _settled(answer: Settled) -> values.SettledValue:
+def _settled(answer: SubmitOutcome) -> values.SettledValue:
     shown = _submission(answer.submission)
     committed = None if answer.committed is None else committed_value(answer.committed)
     return values.SettledValue(shown.id, shown.accepted, shown.error, committed)

@@ -9,7 +9,7 @@ import msgspec
 from consilium.client.rpc import patients as values
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
 from consilium.node.rpc.dispatch import Context, Empty, Method
-from consilium.node.services.patient_index.api import Question
+from consilium.node.services.patient_index.api import SignedLookup
 
 
 class InstallParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -69,8 +69,8 @@ class TakeParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     place: Hex32
 
 
-def _question(value: values.QuestionValue) -> Question:
-    return Question(bytes(value.asker), bytes(value.key), value.time_ms, bytes(value.signature))
+def _question(value: values.QuestionValue) -> SignedLookup:
+    return SignedLookup(bytes(value.asker), bytes(value.key), value.time_ms, bytes(value.signature))
 
 
 async def key(context: Context, _: Empty) -> Any:

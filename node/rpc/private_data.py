@@ -6,8 +6,8 @@ from typing import Any, Final
 
 import msgspec
 
-from consilium.client.rpc import letters as values
-from consilium.client.rpc.letters import Letter, LetterValue
+from consilium.client.rpc import private_data_calls as values
+from consilium.client.rpc.private_data_calls import Letter, LetterValue
 from consilium.client.rpc.values import Hex32
 from consilium.node.peers.messages import LetterRequest
 from consilium.node.rpc.dispatch import Context, Method

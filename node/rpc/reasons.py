@@ -7,8 +7,8 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.client.rpc.values import Hex16
+from consilium.contracts.descriptions import describe_written
 from consilium.contracts.records.records import RECORDS
-from consilium.contracts.words import describe_written
 from consilium.contracts.writing.writing import WRITTEN
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import Context, Method

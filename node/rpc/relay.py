@@ -7,10 +7,10 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.client.operations.identity.carrying import ACTS_MAX, CARRY, ActValue
-from consilium.client.rpc.answers import committed_value
+from consilium.client.rpc.results import committed_value
 from consilium.client.rpc.values import Hex32
 from consilium.node.rpc.dispatch import Context, Method
-from consilium.node.services.relay.api import HomeAct
+from consilium.node.services.relay.api import RelayedOperation
 
 
 class CarryParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -21,7 +21,7 @@ class CarryParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def carry(context: Context, params: CarryParams) -> Any:
-    acts = [HomeAct(one.operation, bytes(one.key), one.body) for one in params.acts]
+    acts = [RelayedOperation(one.operation, bytes(one.key), one.body) for one in params.acts]
     return committed_value(await context.api.carrying.carry(bytes(params.chain_id), acts))
 
 

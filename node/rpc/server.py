@@ -41,9 +41,9 @@ from consilium.node.rpc.subscriptions import (
     HEARTBEAT_S,
     Session,
 )
-from consilium.runtime.net.abort import cut
+from consilium.runtime.net.abort import abort_transport
 from consilium.runtime.net.certificate import Certificate
-from consilium.runtime.net.http_listener import Entrance
+from consilium.runtime.net.http_listener import HttpListener
 from consilium.runtime.net.listener import is_address
 from consilium.runtime.retry import RetryLater
 
@@ -96,7 +96,7 @@ class RpcServer:
         self._closing: set[asyncio.Task[None]] = set()
         self._clients = Clients(section.connections_max)
         self._runner: web.AppRunner | None = None
-        self._entrance: Entrance | None = None
+        self._entrance: HttpListener | None = None
         self._certificate: Certificate | None = None
         self._watching: asyncio.Task[None] | None = None
         self.port = 0
@@ -130,7 +130,7 @@ class RpcServer:
         section = self._section
         if section.tls_certificate:
             self._show(Certificate(section.tls_certificate, section.tls_key))
-        self._entrance = Entrance(server, section.host, section.port, self._certificate)
+        self._entrance = HttpListener(server, section.host, section.port, self._certificate)
         self._entrance.open()
         self.port = self._entrance.port
         return self.port
@@ -237,7 +237,7 @@ class RpcServer:
                 await response.prepare(request)
                 await response.write_eof()
         except TimeoutError:
-            cut(request.transport)
+            abort_transport(request.transport)
         except ConnectionError:  # The client has disconnected.
             pass
         return response

@@ -11,29 +11,29 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
 
 from consilium.client.crypto.obligations import digest_of_sealed
-from consilium.client.rpc.answers import Committed, EventAt, Released, StoredBlock, Submission
-from consilium.client.rpc.local_access_log import OwnRequest, ProvedReading
-from consilium.client.rpc.staff_names import Question, SignedNames
+from consilium.client.rpc.local_access_log import LocalAccessRequest, ProvedReading
+from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
+from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.custodian import Custodian, ReleasedFile
 from consilium.node.custody.custody import Custody
-from consilium.node.custody.emergency.api import EmergencyDesk
-from consilium.node.custody.local_reads.service import OwnRecordsDesk
+from consilium.node.custody.emergency.api import EmergencyService
+from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.rpc.accountant import Accountant
-from consilium.node.rpc.api import AccountingPage, ReleasedPiece, Settled
+from consilium.node.rpc.api import AccountingPage, ReleasedPiece, SubmitOutcome
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.released_files import part_of
 from consilium.node.rpc.state_reads import StateReads
 from consilium.node.rpc.status import NodeStatus
 from consilium.node.rpc.submissions import Submissions
-from consilium.node.services.patient_index.api import FindingDesk
-from consilium.node.services.private_data.api import LetterDesk
-from consilium.node.services.proxy.api import CallDesk
-from consilium.node.services.relay.api import CarryingDesk
-from consilium.node.services.signaling.api import RoomDesk
-from consilium.node.services.staff_directory.service import StaffDesk
+from consilium.node.services.patient_index.api import PatientDiscovery
+from consilium.node.services.private_data.api import PrivateDataApi
+from consilium.node.services.proxy.api import CallForwarder
+from consilium.node.services.relay.api import RelayApi
+from consilium.node.services.signaling.api import SignalingApi
+from consilium.node.services.staff_directory.service import StaffDirectory
 from consilium.node.stores.receipts import ReceiptBuilder
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore, Place
@@ -59,15 +59,15 @@ class Service:
         waiters: CommitWaiters,
         custody: Custody,
         accountant: Accountant,
-        desk: EmergencyDesk,
-        patients: FindingDesk,
-        letters: LetterDesk,
-        calls: CallDesk,
-        carrying: CarryingDesk,
-        rooms: RoomDesk,
+        desk: EmergencyService,
+        patients: PatientDiscovery,
+        letters: PrivateDataApi,
+        calls: CallForwarder,
+        carrying: RelayApi,
+        rooms: SignalingApi,
         status: NodeStatus,
-        own_records: OwnRecordsDesk | None = None,
-        staff: StaffDesk | None = None,
+        own_records: LocalReadService | None = None,
+        staff: StaffDirectory | None = None,
     ) -> None:
         self._genesis = genesis
         self._store = store
@@ -95,36 +95,36 @@ class Service:
         return self._genesis
 
     @property
-    def desk(self) -> EmergencyDesk:
+    def desk(self) -> EmergencyService:
         """The emergency access service."""
         return self._desk
 
     @property
-    def patients(self) -> FindingDesk:
+    def patients(self) -> PatientDiscovery:
         """The patient discovery service."""
         return self._patients
 
     @property
-    def letters(self) -> LetterDesk:
+    def letters(self) -> PrivateDataApi:
         """The private data service."""
         return self._letters
 
     @property
-    def calls(self) -> CallDesk:
+    def calls(self) -> CallForwarder:
         """The service that forwards encrypted calls to other institutions."""
         return self._calls
 
     @property
-    def carrying(self) -> CarryingDesk:
+    def carrying(self) -> RelayApi:
         """The service that relays home users' operations."""
         return self._carrying
 
     @property
-    def rooms(self) -> RoomDesk:
+    def rooms(self) -> SignalingApi:
         """The signaling service."""
         return self._rooms
 
-    async def open_own(self, asked: OwnRequest) -> bytes:
+    async def open_own(self, asked: LocalAccessRequest) -> bytes:
         """See `NodeApi.open_own`."""
         return await self._vault_calls.run(self._require_own_records().open, asked)
 
@@ -135,12 +135,12 @@ class Service:
         desk = self._require_own_records()
         return desk.institution, await asyncio.to_thread(desk.lines, patient, key, asked_ms, signature, after)
 
-    def _require_own_records(self) -> OwnRecordsDesk:
+    def _require_own_records(self) -> LocalReadService:
         if self._own_records is None:
             raise Refused("readings.not_yours")
         return self._own_records
 
-    async def staff_names(self, asked: Question) -> SignedNames:
+    async def staff_names(self, asked: StaffNamesRequest) -> SignedNames:
         """See `NodeApi.staff_names`."""
         if self._staff is None:
             raise Refused("staff.none")
@@ -166,7 +166,7 @@ class Service:
         """See `NodeApi.newest`."""
         return await self._custody.witnesses(nonce)
 
-    async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[Settled]:
+    async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[SubmitOutcome]:
         """See `NodeApi.settle`."""
         return await self._submissions.settle(transactions, timeout_s)
 

@@ -6,11 +6,11 @@ from typing import Any, Final
 
 import msgspec
 
-from consilium.client.rpc import rooms as values
-from consilium.client.rpc.rooms import RoomCall
+from consilium.client.rpc import signaling_calls as values
+from consilium.client.rpc.signaling_calls import RoomCall
 from consilium.client.rpc.values import Hex64
 from consilium.node.rpc.dispatch import Context, Method
-from consilium.node.services.signaling.api import Asked
+from consilium.node.services.signaling.api import SignalingRequest
 
 
 class SayParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -33,9 +33,9 @@ class RelaysParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     call: RoomCall
 
 
-def _asked(context: Context, call: RoomCall) -> Asked:
+def _asked(context: Context, call: RoomCall) -> SignalingRequest:
     signature, passed_on = bytes(call.signature), context.caller.passed_on
-    return Asked(bytes(call.thing), bytes(call.key), call.time_ms, signature, passed_on)
+    return SignalingRequest(bytes(call.thing), bytes(call.key), call.time_ms, signature, passed_on)
 
 
 async def say(context: Context, params: SayParams) -> Any:

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.client.rpc.staff import NamesValue, NameValue
-from consilium.client.rpc.staff_names import PATIENTS_MAX, PRACTITIONERS_MAX, Question
+from consilium.client.rpc.staff_names import PATIENTS_MAX, PRACTITIONERS_MAX, StaffNamesRequest
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
 from consilium.ledger import codec
 from consilium.node.rpc.dispatch import Context, Method
@@ -25,7 +25,7 @@ class NamesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def names(context: Context, params: NamesParams) -> Any:
-    asked = Question(
+    asked = StaffNamesRequest(
         asker=bytes(params.asker),
         key=bytes(params.key),
         patients=tuple(bytes(one) for one in params.patients),

@@ -105,7 +105,7 @@ class NodeStatus:
     def _sections(self) -> dict[str, Any]:
         """Collect all sections, and copy their problems into `failing` so that there is one place to look."""
         sections = {"vault": self._vault, "custodian": self._custodian, **self.sections}
-        said = {name: _said(section) for name, section in sections.items()}
+        said = {name: _section_or_error(section) for name, section in sections.items()}
         troubled = [
             {"part": name, "reason": reason}
             for name, section in said.items()
@@ -229,7 +229,7 @@ class NodeStatus:
         return None
 
 
-def _said(section: Callable[[], Any]) -> Any:
+def _section_or_error(section: Callable[[], Any]) -> Any:
     """Return a section's value or its error, so that one failing section does not hide the status."""
     try:
         return section()

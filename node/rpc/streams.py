@@ -27,7 +27,7 @@ from aiohttp import hdrs, web
 from consilium.client.crypto.envelope import HEAD_LENGTH_BYTES, parse_head
 from consilium.client.crypto.record_streams import head_length
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.runtime.net.abort import cut
+from consilium.runtime.net.abort import abort_transport
 from consilium.runtime.threads import InThread, entered, in_vault_thread
 from consilium.storage.vault.port import STREAM_BYTES_MAX, EnvelopeStore, Incoming
 
@@ -248,9 +248,9 @@ async def send(
             await response.write_eof()
     except (TimeoutError, ConnectionError, Refused) as error:
         _log.warning("stream.cut", path=request.path, reason=type(error).__name__)
-        cut(request.transport)
+        abort_transport(request.transport)
     except InvariantBroken as broken:
-        cut(request.transport)
+        abort_transport(request.transport)
         on_broken(broken)
     finally:
         close = getattr(pieces, "close", None)

@@ -13,7 +13,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final
 
-from consilium.client.rpc.answers import Committed, Submission
+from consilium.client.rpc.results import Committed, Submission
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import LEAF_BYTES_MAX, ReceiptLeaf
@@ -23,8 +23,8 @@ from consilium.node.consensus.executor import Commit, Executor
 from consilium.node.mempool.pool import Mempool
 from consilium.node.mempool.signatures import Checker
 from consilium.node.metrics.registry import Metrics
-from consilium.node.rpc.api import Settled
-from consilium.node.rpc.commit_waiters import CommitWaiters, Gathering, Taker
+from consilium.node.rpc.api import SubmitOutcome
+from consilium.node.rpc.commit_waiters import CommitWaiters, OutcomeCollector, Taker
 from consilium.node.rpc.latency import Latency
 from consilium.storage.chain import ChainStore, Place
 
@@ -35,7 +35,8 @@ after submitting.
 
 
 class Submissions:
-    """Implements `node.mempool.submitter.Entrance` for clients and the node itself. Use it from one event loop."""
+    """Implements `node.mempool.submitter.TransactionAdmission` for clients and the node itself. Use it from
+    one event loop."""
 
     def __init__(
         self,
@@ -119,9 +120,9 @@ class Submissions:
             raise Refused("rpc.timeout", f"transaction {transaction.hex()} within {timeout_s:g} s") from None
         return dataclasses.replace(found, certified=self._store.tip.height > found.height)
 
-    async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[Settled]:
+    async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[SubmitOutcome]:
         """See `NodeApi.settle`."""
-        gathering = Gathering()
+        gathering = OutcomeCollector()
         take = gathering.take  # Bind the method once, so that it can be identified for removal.
         answers = await self.submit(transactions)
         with contextlib.suppress(TimeoutError):
@@ -129,9 +130,11 @@ class Submissions:
                 await self._gather(answers, gathering, take)
         for identifier in gathering.missing:
             self._waiters.drop(identifier, take)
-        return [Settled(one, gathering.found.get(one.id) if one.id is not None else None) for one in answers]
+        return [
+            SubmitOutcome(one, gathering.found.get(one.id) if one.id is not None else None) for one in answers
+        ]
 
-    async def _gather(self, answers: Sequence[Submission], gathering: Gathering, take: Taker) -> None:
+    async def _gather(self, answers: Sequence[Submission], gathering: OutcomeCollector, take: Taker) -> None:
         # There is no await between admission and this loop, so no commit can be missed.
         for answer in answers:
             if answer.id is not None and answer.code is None:

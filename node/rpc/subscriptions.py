@@ -19,7 +19,7 @@ from typing import Any, Final
 import structlog
 from aiohttp import WSCloseCode, WSMsgType, web
 
-from consilium.client.rpc.answers import EventAt
+from consilium.client.rpc.results import EventAt
 from consilium.client.rpc.values import (
     NOW,
     Cursor,
@@ -54,7 +54,7 @@ INDEX_LAST: Final = 2**31 - 1
 _log = structlog.get_logger("rpc")
 
 
-class Gone(Exception):
+class SocketClosed(Exception):
     """The socket is closed or closing, so writers should stop."""
 
 
@@ -174,7 +174,7 @@ class Session:
     async def _answer(self, raw: bytes, refuse: Refused | None) -> None:
         subscriber = _Subscriber(self)
         answer = await self._dispatcher.answer(raw, Caller(self._privileged, subscriber), refuse=refuse)
-        with contextlib.suppress(Gone):
+        with contextlib.suppress(SocketClosed):
             if answer is not None:
                 await self._send(answer)
         for subscription in subscriber.opened:
@@ -189,7 +189,7 @@ class Session:
             async for found in events:
                 await self._send(_notice(subscription.name, found))
                 subscription.after = found.cursor
-        except Gone:
+        except SocketClosed:
             return
         except Refused as refusal:
             code, detail = refusal.code, refusal.detail
@@ -202,13 +202,13 @@ class Session:
             close = getattr(events, "aclose", None)
             if close is not None:
                 await close()
-        with contextlib.suppress(Gone):
+        with contextlib.suppress(SocketClosed):
             await self._send(_dropped(subscription, code, detail))
 
     async def _send(self, frame: bytes) -> None:
         """Write one text frame. Raises Gone if the peer has disconnected or is dropped for being slow."""
         if self._closing is not None or self._connection.closed:
-            raise Gone
+            raise SocketClosed
         try:
             async with asyncio.timeout(self._slow_timeout_s):
                 await self._connection.send_frame(frame, WSMsgType.TEXT)
@@ -218,9 +218,9 @@ class Session:
             _log.warning("rpc_peer_too_slow", subscriptions=len(self._subscriptions))
             detail = f"a write did not finish within {self._slow_timeout_s:g} s"
             await self.close("rpc.slow_subscriber", detail, WSCloseCode.TRY_AGAIN_LATER)
-            raise Gone from None
+            raise SocketClosed from None
         except ConnectionError:
-            raise Gone from None
+            raise SocketClosed from None
 
     async def _close(self, code: str, detail: str, close_code: int) -> None:
         with contextlib.suppress(TimeoutError, ConnectionError):

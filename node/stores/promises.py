@@ -36,7 +36,7 @@ def promise_owner(chain_id: bytes, key: bytes) -> Digest:
     return _OWNER.digest(chain_id, key)
 
 
-class PromiseKeeper:
+class VoteLogWriter:
     """Writes vote log entries for the driver. It blocks on a sync, so call it in a thread.
 
     `synced` is called in that thread with the duration in seconds.

@@ -67,7 +67,7 @@ class _Target:
 
 
 @dataclass(slots=True)
-class _Board:
+class _PartQueue:
     """The work queue of state parts, with the number in progress."""
 
     wanted: list[tuple[bytes, bytes]]
@@ -265,7 +265,7 @@ class StateSync:
     # ---- the state
 
     async def _fetch_state(self, target: _Target) -> None:
-        board = _Board([(b"", bytes(target.certified.header.state_root))])
+        board = _PartQueue([(b"", bytes(target.certified.header.state_root))])
         try:
             async with asyncio.TaskGroup() as group:
                 for peer in target.sources:
@@ -279,7 +279,7 @@ class StateSync:
         if board.wanted:
             raise _GoneError
 
-    async def _work(self, peer: bytes, height: int, board: _Board) -> None:
+    async def _work(self, peer: bytes, height: int, board: _PartQueue) -> None:
         """Fetch parts from one peer, until there are none or it does not give them."""
         failures = 0
         while failures < FAILURES_MAX and (piece := await board.take()) is not None:

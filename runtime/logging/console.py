@@ -38,7 +38,7 @@ SHORT_CHARS: Final = 12
 _COLOURS: Final = {"warning": "33", "error": "31", "critical": "1;31"}
 
 
-def for_people(*, colours: bool) -> Callable[[WrappedLogger, str, EventDict], str]:
+def console_renderer(*, colours: bool) -> Callable[[WrappedLogger, str, EventDict], str]:
     """Return the final structlog processor, which renders an event as one line followed by any traceback."""
 
     def render(_logger: WrappedLogger, _method: str, event: EventDict) -> str:

@@ -17,8 +17,8 @@ from typing import Any, Final, TextIO
 import structlog
 from structlog.typing import EventDict, WrappedLogger
 
-from consilium.runtime.display_names import cleaned
-from consilium.runtime.logging.console import for_people
+from consilium.runtime.display_names import sanitise_name
+from consilium.runtime.logging.console import console_renderer
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.logging.writer import LogState, LogWriter
 
@@ -26,7 +26,7 @@ TEXT_CHARS_MAX: Final = 4_000
 TRACE_CHARS_MAX: Final = 20_000
 BYTES_SHOWN_MAX: Final = 32
 DEPTH_MAX: Final = 6
-SAID_AT_ONCE: Final = 10
+IDENTICAL_LINES_MAX: Final = 10
 """How many identical lines are written before throttling starts."""
 REDACTED: Final = "[redacted]"
 
@@ -72,12 +72,12 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
         structlog.processors.TimeStamper(fmt="iso", utc=True),
         structlog.processors.format_exc_info,
         redact,
-        call_by_name,
+        add_known_names,
     ]
     target = stream if stream is not None else sys.stderr
     on_terminal = _is_terminal(target)
     renderer: Any = (
-        for_people(colours=on_terminal)
+        console_renderer(colours=on_terminal)
         if style == "console" or (style == "auto" and on_terminal)
         else structlog.processors.JSONRenderer(sort_keys=False)
     )
@@ -86,7 +86,7 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
         processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, renderer],
     )
     handler = logging.StreamHandler(target) if stream is not None else _Handler(_own_writer())
-    handler.addFilter(_Repeated())
+    handler.addFilter(_RepeatFilter())
     handler.setFormatter(formatter)
     root = logging.getLogger()
     root.handlers[:] = [handler]
@@ -186,12 +186,12 @@ class _Handler(logging.Handler):
         self._writer.flush()
 
 
-class _Repeated(logging.Filter):
+class _RepeatFilter(logging.Filter):
     """A filter that throttles identical lines, and reports how many were suppressed."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._throttle = LogThrottle(SAID_AT_ONCE)
+        self._throttle = LogThrottle(IDENTICAL_LINES_MAX)
         self._lock = threading.Lock()
 
     def filter(self, record: logging.LogRecord) -> bool:
@@ -221,12 +221,12 @@ def redact(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
 _called: Final[dict[str, str]] = {}
 
 
-def know(names: Mapping[bytes, str]) -> None:
+def register_log_names(names: Mapping[bytes, str]) -> None:
     """Register the names of nodes and institutions, by key or id, for use in logs. Never register a patient."""
-    _called.update({one.hex(): cleaned(name) for one, name in names.items() if cleaned(name)})
+    _called.update({one.hex(): sanitise_name(name) for one, name in names.items() if sanitise_name(name)})
 
 
-def call_by_name(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+def add_known_names(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     """Add a `<field>_name` for each field that holds a known key or id (a structlog processor)."""
     named: EventDict = {}
     for field, value in event.items():

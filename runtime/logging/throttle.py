@@ -14,11 +14,11 @@ from consilium.runtime.clock import stopwatch_s
 
 AGAIN_FIRST_S: Final = 600.0
 AGAIN_MAX_S: Final = 12 * 3_600.0
-MATTERS_MAX: Final = 1_024
+THROTTLED_KEYS_MAX: Final = 1_024
 """The most keys that are tracked. The least recently seen one is evicted first."""
 
 
-class _Said:
+class _ThrottleState:
     """The throttling state of one key."""
 
     __slots__ = ("due_s", "last_s", "left", "unsaid", "wait_s")
@@ -41,16 +41,16 @@ class LogThrottle:
     def __init__(self, at_once: int = 1, clock: Callable[[], float] = stopwatch_s) -> None:
         self._at_once = at_once
         self._clock = clock
-        self._said: dict[Hashable, _Said] = {}
+        self._said: dict[Hashable, _ThrottleState] = {}
 
     def due(self, matter: Hashable) -> int | None:
         """Record an occurrence. Return None to suppress it, or else the number suppressed since it was last logged."""
         now_s = self._clock()
         said = self._said.pop(matter, None)
         if said is None or now_s - said.last_s > said.wait_s:
-            said = _Said(now_s, self._at_once)
+            said = _ThrottleState(now_s, self._at_once)
         self._said[matter] = said
-        if len(self._said) > MATTERS_MAX:
+        if len(self._said) > THROTTLED_KEYS_MAX:
             del self._said[next(iter(self._said))]
         said.last_s = now_s
         if said.left:

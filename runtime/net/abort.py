@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 
 
-def cut(transport: asyncio.BaseTransport | None) -> None:
+def abort_transport(transport: asyncio.BaseTransport | None) -> None:
     """Abort a transport, if there is one. Unsent data is lost."""
     if isinstance(transport, asyncio.WriteTransport):
         # Up to 3.11.2, Python raises this for a TLS transport that the other end has closed.

@@ -16,7 +16,7 @@ from typing import Final
 import structlog
 
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import Mark, mark
+from consilium.runtime.files import FileVersion, mark
 
 LOOK_EVERY_S: Final = 2.0
 
@@ -36,7 +36,7 @@ class Certificate:
         self.problem = ""
         """Why the current files could not be loaded, or empty if they are in use."""
         try:
-            self._taken: list[Mark] | None = self._marks()
+            self._taken: list[FileVersion] | None = self._marks()
             self._seen = self._taken
             self.context: ssl.SSLContext = self._load()
         except (OSError, ValueError) as error:  # an SSLError is an OSError
@@ -86,7 +86,7 @@ class Certificate:
             _log.warning("rpc.certificate_not_taken", files=self._files, problem=problem)
         self.problem = problem
 
-    def _marks(self) -> list[Mark]:
+    def _marks(self) -> list[FileVersion]:
         return [mark(Path(file)) for file in (*self._files, self._clients) if file]
 
     def _load(self) -> ssl.SSLContext:

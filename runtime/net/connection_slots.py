@@ -18,7 +18,7 @@ NEIGHBOURS_PREFIX_BITS: Final = 64
 Caller = TypeVar("Caller", bound=Hashable)
 
 
-class Places(Generic[Caller]):
+class ConnectionSlots(Generic[Caller]):
     """The connection slots in use, by host.
 
     Hosts with at most `fair` connections count as equally loaded. A member needs two at a time, one per channel,
@@ -44,7 +44,7 @@ class Places(Generic[Caller]):
 
     def enter(self, address: str, newcomer: Caller) -> Caller | None:
         """Give a new connection a slot, and return the connection that was evicted for it, if any."""
-        host = neighbourhood(address)
+        host = address_group(address)
         gone: Caller | None = None
         if len(self._inside.get(host, ())) >= self._per_host_max:
             gone = self._choose(list(self._inside[host]))
@@ -72,7 +72,7 @@ class Places(Generic[Caller]):
         return [caller for host, inside in self._inside.items() if held[host] == most for caller in inside]
 
 
-def neighbourhood(address: str) -> str:
+def address_group(address: str) -> str:
     """Return the key under which an IP address is counted: the address itself for IPv4, or its /64 network for IPv6."""
     host = ipaddress.ip_address(address)
     if isinstance(host, ipaddress.IPv4Address):

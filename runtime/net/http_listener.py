@@ -15,10 +15,10 @@ from typing import Final
 
 from aiohttp import web
 
-from consilium.runtime.net.abort import cut
+from consilium.runtime.net.abort import abort_transport
 from consilium.runtime.net.certificate import Certificate
-from consilium.runtime.net.connection_slots import Places
-from consilium.runtime.net.listener import Door
+from consilium.runtime.net.connection_slots import ConnectionSlots
+from consilium.runtime.net.listener import PortListener
 
 OPENING_MAX: Final = 128
 OPENING_FAIR: Final = 4
@@ -28,16 +28,18 @@ OPENING_TIMEOUT_S: Final = 10.0
 _Task = asyncio.Task[None]
 
 
-class Entrance:
+class HttpListener:
     """An HTTP listener, with TLS if it has a certificate. Raises OSError if the port is in use."""
 
     def __init__(self, server: web.Server, host: str, port: int, certificate: Certificate | None) -> None:
         self._server = server
         self.certificate = certificate
         """The certificate for new connections. Open connections keep theirs."""
-        self._door = Door("rpc", host, port)
+        self._door = PortListener("rpc", host, port)
         self.port: int = self._door.port
-        self._places: Places[_Task] = Places(OPENING_MAX, OPENING_MAX, OPENING_FAIR, self._choose)
+        self._places: ConnectionSlots[_Task] = ConnectionSlots(
+            OPENING_MAX, OPENING_MAX, OPENING_FAIR, self._choose
+        )
         self._opening: dict[_Task, sockets.socket] = {}
         """The sockets that no transport owns yet. They are closed when their tasks are cancelled."""
         self._silent: dict[object, asyncio.Future[None]] = {}
@@ -92,9 +94,9 @@ class Entrance:
                 )
                 await spoke
         except (TimeoutError, OSError):
-            cut(transport)
+            abort_transport(transport)
         except asyncio.CancelledError:
-            cut(transport)
+            abort_transport(transport)
             raise
         finally:
             del self._silent[protocol]

@@ -32,7 +32,7 @@ PORTS_TRIED_MAX: Final = 16
 ABSENT: Final = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL})
 """The errors which mean that this machine lacks an address or its family."""
 
-LetIn = Callable[[sockets.socket, str], None]
+AcceptCallback = Callable[[sockets.socket, str], None]
 """A callback that takes ownership of an accepted socket and receives the client's address."""
 
 
@@ -101,7 +101,7 @@ def _open(
         raise absent
 
 
-class Door:
+class PortListener:
     """The listening sockets of one port. `name` is used in logs. Raises OSError as `listen` does."""
 
     def __init__(self, name: str, host: str, port: int) -> None:
@@ -110,7 +110,7 @@ class Door:
         self._sockets = listen(host, port)
         self.port: int = self._sockets[0].getsockname()[1]
 
-    async def run(self, let_in: LetIn) -> None:
+    async def run(self, let_in: AcceptCallback) -> None:
         """Accept connections until cancelled.
 
         This uses reader callbacks, because `sock_accept` can leak a connection if it is cancelled at the wrong
@@ -138,7 +138,9 @@ class Door:
         for one in self._sockets:
             one.close()
 
-    def _accept(self, listening: sockets.socket, let_in: LetIn, failed: asyncio.Future[OSError]) -> None:
+    def _accept(
+        self, listening: sockets.socket, let_in: AcceptCallback, failed: asyncio.Future[OSError]
+    ) -> None:
         for _ in range(ACCEPTS_PER_TURN_MAX):
             try:
                 raw, name = listening.accept()

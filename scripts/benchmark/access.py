@@ -376,7 +376,7 @@ def _partials() -> dict[str, float]:
     made_s = time.thread_time() - begun
     begun = time.thread_time()
     for one in made:
-        release.partial_is_sound(one, head, context, key)
+        release.partial_is_valid(one, head, context, key)
     checked_s = time.thread_time() - begun
     return {
         "made_per_s_and_core": PARTIALS / made_s,

@@ -22,7 +22,7 @@ from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.timestamps import DAY_MS
 from consilium.applications.devices.store import assignments
-from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.tests.simulate import EVERY_MINUTES, Size, simulate
 from consilium.applications.devices.workflows.recording import record_due
 from consilium.client.operations.records import records
@@ -103,7 +103,7 @@ async def days(
     patients = [await _patient(cluster, number) for number in range(count)]
     progress(f"{count} patients are enrolled")
     midnight_ms = session.clock_ms // DAY_MS * DAY_MS - DAY_MS
-    async with Book(folder / "charts.sqlite") as book:
+    async with DeviceDatabase(folder / "charts.sqlite") as book:
         owner = await book.owner(session.identity)
         await book.change(partial(_bind, patients=patients), of_devices=True)
         for number in range(count):

@@ -34,7 +34,7 @@ class Usage:
 
 
 @dataclass(frozen=True, slots=True)
-class Glance:
+class ClusterSample:
     """A snapshot of every node's resource use and metrics. `own_cpu_s` is this program's CPU time."""
 
     at_s: float
@@ -44,14 +44,14 @@ class Glance:
     series: Mapping[int, Series]
     own_cpu_s: float
 
-    def grown(self, earlier: Glance, name: str) -> dict[int, float]:
+    def grown(self, earlier: ClusterSample, name: str) -> dict[int, float]:
         """How much a counter (with its labels, as /metrics writes them) grew since, by node."""
         return {
             node: found.get(name, 0.0) - earlier.series.get(node, {}).get(name, 0.0)
             for node, found in self.series.items()
         }
 
-    def histogram(self, earlier: Glance, name: str, label: str = "") -> list[tuple[float, float]]:
+    def histogram(self, earlier: ClusterSample, name: str, label: str = "") -> list[tuple[float, float]]:
         """Return a cumulative histogram of all nodes' observations since `earlier`, as (upper bound in seconds,
         count).
         """
@@ -65,13 +65,13 @@ class Glance:
         return sorted(totals.items())
 
 
-async def glance(cluster: LocalCluster, session: aiohttp.ClientSession, nodes: list[int]) -> Glance:
+async def glance(cluster: LocalCluster, session: aiohttp.ClientSession, nodes: list[int]) -> ClusterSample:
     """Look at these nodes now."""
     texts = await asyncio.gather(*(_metrics(cluster, session, node) for node in nodes))
     used = {node: usage(pid) for node in nodes if (pid := cluster.pid(node)) is not None}
     own = psutil.Process().cpu_times()
     series = {node: _parsed(text) for node, text in zip(nodes, texts, strict=True)}
-    return Glance(
+    return ClusterSample(
         time.perf_counter(),
         {node: one.cpu_s for node, one in used.items()},
         {node: one.rss_bytes for node, one in used.items()},

@@ -40,8 +40,8 @@ Progress = Callable[[str], None]
 class Window:
     """What was seen in one window. `heights` are the least heights of all live nodes at its ends."""
 
-    begun: probe.Glance
-    ended: probe.Glance
+    begun: probe.ClusterSample
+    ended: probe.ClusterSample
     heights: tuple[int, int]
     tally: Tally
     samples: list[tuple[float, int]] = field(default_factory=list)
@@ -184,7 +184,7 @@ class Bench:
             self._live = sorted([*self._live, victim])
         return Window(begun, ended, (low, high), tally, samples, killed_s)
 
-    async def _look(self) -> tuple[probe.Glance, int]:
+    async def _look(self) -> tuple[probe.ClusterSample, int]:
         heights = await asyncio.gather(*(self._cluster.height(node) for node in self._live))
         return await probe.glance(self._cluster, self._session, self._live), min(heights)
 

@@ -99,7 +99,7 @@ class _Load:
         self._cluster = cluster
         self._session = session
         self._machine = machine
-        self._begun: probe.Glance | None = None
+        self._begun: probe.ClusterSample | None = None
         self.tally = Tally()
         self.keys = self.offered = 0
         self.lost: list[str] = []
@@ -153,7 +153,9 @@ async def _loaded(
             load.lost = [repr(one) for one in ended if isinstance(one, Exception)]
 
 
-def figures(begun: probe.Glance, ended: probe.Glance, tally: Tally, keys_before: int) -> dict[str, Any]:
+def figures(
+    begun: probe.ClusterSample, ended: probe.ClusterSample, tally: Tally, keys_before: int
+) -> dict[str, Any]:
     """One window in figures. A transaction counts when the node that was asked has it durably, and it took effect."""
     committed = sum(one.committed for one in tally.answers) - tally.failed
     latencies = sorted((one.done_s - one.due_s) * 1e3 for one in tally.answers if one.committed)

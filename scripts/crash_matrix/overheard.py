@@ -20,7 +20,7 @@ from consilium.p2p.frame import Lane
 from consilium.p2p.mesh import Mesh
 
 
-class Overheard(Mesh):
+class VoteBroadcastingMesh(Mesh):
     """A mesh that copies every vote to all peers."""
 
     _last = b""
@@ -41,6 +41,6 @@ if __name__ == "__main__":
     try:
         with reporting(as_json=False):
             settings = load_config(Path(sys.argv[1]) / CONFIG_FILE, {})
-            run_in_foreground(settings, stop_on_eof="--stop-on-eof" in sys.argv, mesh=Overheard)
+            run_in_foreground(settings, stop_on_eof="--stop-on-eof" in sys.argv, mesh=VoteBroadcastingMesh)
     except typer.Exit as ended:
         sys.exit(ended.exit_code)

@@ -28,7 +28,7 @@ from consilium.node.stores.disk import (
 )
 from consilium.runtime.logging.setup import configure_logging
 from consilium.testkit.cluster.processes import LOG_FILE
-from scripts.crash_matrix.overheard import Overheard
+from scripts.crash_matrix.overheard import VoteBroadcastingMesh
 from scripts.crash_matrix.strike import Striker, struck
 
 STATUS_REFUSED: Final = 1
@@ -72,7 +72,7 @@ def _run(folder: Path, armed: bool) -> int:
         loop = asyncio.get_running_loop()
         loop.add_signal_handler(signal.SIGTERM, stop.set)
         loop.add_signal_handler(signal.SIGUSR1, striker.arm)
-        await run_node(config, stop, open_struck, mesh=Overheard)
+        await run_node(config, stop, open_struck, mesh=VoteBroadcastingMesh)
 
     try:
         config = load_config(folder / CONFIG_FILE)

@@ -19,7 +19,7 @@ import msgspec
 from consilium.ledger.errors import InvariantBroken
 from consilium.node.stores.disk import Stores
 from consilium.storage.kv import KeyValue, Snapshot, Write
-from consilium.storage.promise import Kept, Promises
+from consilium.storage.promise import Promises, SavedVotes
 from scripts.crash_matrix import system_faults
 
 STRIKE_FILE: Final = "strike.json"
@@ -145,7 +145,7 @@ class StruckPromises:
         self._inner = inner
         self._striker = striker
 
-    def load(self) -> Kept:
+    def load(self) -> SavedVotes:
         return self._inner.load()
 
     def holds(self, name: bytes) -> bool:

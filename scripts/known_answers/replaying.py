@@ -166,7 +166,7 @@ async def _replay(
     for steps in moments(timed, type(acting)):
         await _reach(cluster, steps[-1][0] // acting.whole_ms * acting.whole_ms)
         progress(f"{time.strftime('%Y-%m-%d', time.gmtime(steps[-1][0] / 1000))}: {len(steps)} steps")
-        await _at_once(acting, steps)
+        await _run_concurrently(acting, steps)
     seconds = time.monotonic() - began
     for outcome in within:
         if not outcome.trouble:
@@ -182,7 +182,7 @@ async def _reach(cluster: LocalCluster, time_ms: int) -> None:
         await cluster.pass_time(seconds=max(0, missing_ms) / 1000)
 
 
-async def _at_once(acting: Adapter, steps: Sequence[tuple[int, Outcome, Asked]]) -> None:
+async def _run_concurrently(acting: Adapter, steps: Sequence[tuple[int, Outcome, Asked]]) -> None:
     """Run steps on one entity in order, and steps on different entities concurrently."""
     places = asyncio.Semaphore(acting.at_once)
     things: dict[Hashable, list[tuple[Outcome, Asked]]] = defaultdict(list)

@@ -13,7 +13,7 @@ BENCH: Final = Path(__file__).resolve().parents[1] / "_bench.py"
 OPTIONS: Final = ("cluster", "--rounds", "2", "--seconds", "5", "--json")
 
 
-def beside_a_cluster(steps_per_second: float, progress: Callable[[str], None]) -> dict[str, float | None]:
+def compare_with_cluster(steps_per_second: float, progress: Callable[[str], None]) -> dict[str, float | None]:
     """Runs `scripts/bench cluster`. Where the machine was too busy to commit anything, there is no ratio. Raises
     CalledProcessError."""
     progress(f"scripts/bench {' '.join(OPTIONS)}")

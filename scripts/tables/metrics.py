@@ -7,7 +7,7 @@ from typing import NamedTuple
 from consilium.node.metrics.descriptions import SERIES
 from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import MeshMetrics
-from consilium.storage.vault.private_data import LetterTotals
+from consilium.storage.vault.private_data import PrivateDataTotals
 from scripts.tables.markdown import prose, table
 
 
@@ -39,6 +39,6 @@ def _everything() -> Metrics:
     metrics.disks(lambda: {"free": 0, "warning": ""})
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})
     metrics.owing(_Nothing(), lambda: 0, lambda: 0)
-    metrics.letters(lambda: LetterTotals(0, 0))
+    metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.beside(lambda: 0, lambda: 0)
     return metrics

@@ -15,6 +15,10 @@ from typing import Any, Final
 
 PREFIX: Final = "consilium."
 ALIASES: Final = {
+    "client.rpc.letters": "client.rpc.private_data_calls",
+    "contracts.kernel.letters": "contracts.kernel.private_data_kinds",
+    "contracts.kernel.rooms": "contracts.kernel.signaling_kinds",
+    "contracts.words": "contracts.descriptions",
     "applications.accounts.home": "applications.accounts.operations.voucher_holder",
     "applications.questions.counting": "applications.questions.operations.counting_process",
     "applications.questions.looking": "applications.questions.operations.queries",

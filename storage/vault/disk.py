@@ -31,7 +31,7 @@ from consilium.storage.vault.port import (
     checked_envelopes,
 )
 from consilium.storage.vault.rows import Row, row_in, totals_row, totals_write
-from consilium.storage.vault.streams import Receiving, Resumed
+from consilium.storage.vault.streams import Receiving, ResumableUpload
 
 __all__ = ["EnvelopeStore", "Incoming", "Totals", "Vault"]
 
@@ -135,7 +135,7 @@ class Vault:
                 sender = digest + self._clock_ms().to_bytes(8, "big")
                 self._store.write([(schema.RECEIVING + stream, sender)], sync=False)
             self._writing.add(stream)
-        return Resumed(self, self._store, digest, stream)
+        return ResumableUpload(self, self._store, digest, stream)
 
     def received(self, digest: bytes) -> int:
         stream = self._left_of(digest)

@@ -108,7 +108,7 @@ class ObjectClient:
             self._s3 = self.wait(make())
         except Exception as error:  # noqa: BLE001  # botocore makes its exceptions as it goes
             self.close()
-            raise Refused("vault.unavailable", _said(error)) from None
+            raise Refused("vault.unavailable", _describe_error(error)) from None
         asyncio.run_coroutine_threadsafe(self._watch(), self._loop)
 
     @property
@@ -162,7 +162,7 @@ class ObjectClient:
             if code in none_for:
                 self._heard()
                 return None
-            self._silent, self._problem = not code, f"{self._bucket}: {_said(error)}"
+            self._silent, self._problem = not code, f"{self._bucket}: {_describe_error(error)}"
         else:
             self._heard()
             return answer
@@ -220,7 +220,7 @@ def _code(error: Exception) -> str:
     return str(response.get("Error", {}).get("Code", "")) if isinstance(response, dict) else ""
 
 
-def _said(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """Describe an error without the addresses and keys that botocore's messages may contain."""
     said = _code(error) or type(error).__name__
     return f"{said} ({HINTS[said]})" if said in HINTS else said

@@ -24,7 +24,7 @@ _KEPT: Final = struct.Struct(">32s16sI")
 _COUNTED: Final = struct.Struct(">QQ")
 
 
-class KeptLetter(NamedTuple):
+class PrivateDataEntry(NamedTuple):
     """An index entry: the vault digest, the depositing institution and the size.
 
     `thing` is the only state key for which the data is served, or empty for any that references it.
@@ -36,36 +36,36 @@ class KeptLetter(NamedTuple):
     thing: bytes = b""
 
 
-class LetterTotals(NamedTuple):
+class PrivateDataTotals(NamedTuple):
     """The number of private data items and their total bytes."""
 
     letters: int
     bytes: int
 
 
-class LetterIndex:
+class PrivateDataIndex:
     """The private data index. Use one instance per store, because it caches the totals."""
 
     def __init__(self, store: KeyValue) -> None:
         self._store = store
         self._lock = threading.Lock()
         self._left = {
-            key[1:]: LetterTotals(*_COUNTED.unpack(row)) for key, row in store.iterate(schema.LETTERS_OF)
+            key[1:]: PrivateDataTotals(*_COUNTED.unpack(row)) for key, row in store.iterate(schema.LETTERS_OF)
         }
 
     @property
-    def totals(self) -> LetterTotals:
+    def totals(self) -> PrivateDataTotals:
         """The totals of all private data, without disk access."""
         left = list(self._left.values())
-        return LetterTotals(sum(one.letters for one in left), sum(one.bytes for one in left))
+        return PrivateDataTotals(sum(one.letters for one in left), sum(one.bytes for one in left))
 
-    def find(self, digest: bytes) -> KeptLetter | None:
+    def find(self, digest: bytes) -> PrivateDataEntry | None:
         """Return the index entry for a digest, or None."""
         raw = self._store.get(schema.LETTER + digest)
         if raw is None:
             return None
         envelope, institution, size = _KEPT.unpack_from(raw)
-        return KeptLetter(envelope, institution, size, raw[_KEPT.size :])
+        return PrivateDataEntry(envelope, institution, size, raw[_KEPT.size :])
 
     def has_envelope(self, envelope: bytes) -> bool:
         """Return whether the vault entry with this digest is private data."""
@@ -75,7 +75,7 @@ class LetterIndex:
         """Return the digests of all indexed private data."""
         return {key[1:] for key, _ in self._store.iterate(schema.LETTER)}
 
-    def add(self, digest: bytes, letter: KeptLetter) -> None:
+    def add(self, digest: bytes, letter: PrivateDataEntry) -> None:
         """Index an item before it is stored in the vault, so that none is orphaned.
 
         It is durable with the vault's next write. Raises Refused `letters.full`.
@@ -83,8 +83,8 @@ class LetterIndex:
         with self._lock:
             if self.find(digest) is not None:
                 return
-            before = self._left.get(letter.institution, LetterTotals(0, 0))
-            after = LetterTotals(before.letters + 1, before.bytes + letter.size)
+            before = self._left.get(letter.institution, PrivateDataTotals(0, 0))
+            after = PrivateDataTotals(before.letters + 1, before.bytes + letter.size)
             if after.letters > LETTERS_MAX or after.bytes > LETTERS_BYTES_MAX:
                 raise Refused(
                     "letters.full", f"{before.letters} private data items with {before.bytes} bytes"
@@ -112,7 +112,7 @@ class LetterIndex:
         """Remove index entries after the vault has deleted their data."""
         with self._lock:
             writes: list[Write] = []
-            left: dict[bytes, LetterTotals] = {}
+            left: dict[bytes, PrivateDataTotals] = {}
             for digest in dict.fromkeys(digests):
                 letter = self.find(digest)
                 if letter is None:
@@ -120,10 +120,10 @@ class LetterIndex:
                 writes += [(schema.LETTER + digest, None), (schema.LETTER_AS + letter.envelope, None)]
                 writes.append((schema.LETTER_TRIES + digest, None))
                 before = left.get(letter.institution) or self._left[letter.institution]
-                left[letter.institution] = LetterTotals(before.letters - 1, before.bytes - letter.size)
+                left[letter.institution] = PrivateDataTotals(before.letters - 1, before.bytes - letter.size)
             self._write(writes, left)
 
-    def _write(self, writes: list[Write], left: dict[bytes, LetterTotals]) -> None:
+    def _write(self, writes: list[Write], left: dict[bytes, PrivateDataTotals]) -> None:
         for institution, totals in left.items():
             row = _COUNTED.pack(*totals) if totals.letters else None
             writes.append((schema.LETTERS_OF + institution, row))

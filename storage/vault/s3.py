@@ -25,7 +25,7 @@ from consilium.runtime.clock import wall_ms
 from consilium.storage import schema
 from consilium.storage.kv import KeyValue, Write
 from consilium.storage.vault.disk_copies import DiskCopies
-from consilium.storage.vault.in_use import InUse
+from consilium.storage.vault.object_locks import ObjectLocks
 from consilium.storage.vault.object_store import PART_BYTES, Bucket
 from consilium.storage.vault.port import (
     ENVELOPE_BYTES_MAX,
@@ -65,7 +65,7 @@ class S3Vault:
         self._clock_ms = clock_ms
         self._lock = threading.Lock()
         """Protects the index. It is never held during a bucket request."""
-        self._in_use = InUse()
+        self._in_use = ObjectLocks()
         self._on_disk = DiskCopies(index)
         schema.check_format(index, schema.VAULT_FORMAT)
         self._totals = totals_row(index)
@@ -312,7 +312,7 @@ class S3Vault:
 class _Uploading:
     """An upload to the bucket, multipart if it is large. The object appears only if its digest matches."""
 
-    def __init__(self, vault: S3Vault, bucket: Bucket, in_use: InUse, digest: bytes) -> None:
+    def __init__(self, vault: S3Vault, bucket: Bucket, in_use: ObjectLocks, digest: bytes) -> None:
         self._vault = vault
         self._bucket = bucket
         self._in_use = in_use

@@ -39,7 +39,7 @@ def open_vault(folder: Path, *, write_buffer_bytes: int) -> LevelKV:
     store = None if damaged.exists() else _sound(folder, write_buffer_bytes)
     if store is not None and not salvaged.exists():
         return store
-    with disk_errors.told(folder):
+    with disk_errors.translate_disk_errors(folder):
         salvaged.touch()
     if store is None:
         _repair(folder)
@@ -47,7 +47,7 @@ def open_vault(folder: Path, *, write_buffer_bytes: int) -> LevelKV:
     try:
         store.compact(b"")
         make_consistent(store)
-        with disk_errors.told(folder):
+        with disk_errors.translate_disk_errors(folder):
             damaged.unlink(missing_ok=True)
             salvaged.unlink()
     except BaseException:

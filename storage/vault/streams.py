@@ -81,7 +81,7 @@ class Receiving:
             self._vault.abandon(self._stream)
 
 
-class Resumed(Receiving):
+class ResumableUpload(Receiving):
     """A resumable upload that continues from earlier chunks and keeps its own if interrupted.
 
     Invalid data discards the whole stream.

@@ -44,7 +44,7 @@ from consilium.ledger.errors import DETAIL_CHARS_MAX, Refused
 from consilium.ledger.genesis import Genesis, genesis_to_json
 from consilium.ledger.validators import VALIDATORS_MAX
 from consilium.node.membership.genesis import ceremony as founding, terms
-from consilium.node.membership.genesis.ceremony import FoundingCard, Place
+from consilium.node.membership.genesis.ceremony import FoundingCard, NodeEndpoints
 from consilium.runtime import files
 from consilium.runtime.clock import ForwardClock, begin_clock, wall_ms
 from consilium.runtime.net.ports import LOOPBACK, Reservation, held_for_nodes, is_free
@@ -121,7 +121,7 @@ def create_cluster(
     hosts: str | None = None,
     settings: Mapping[str, Mapping[str, Any]] | None = None,
     ports: Sequence[int] | None = None,
-    places: Sequence[Place] | None = None,
+    places: Sequence[NodeEndpoints] | None = None,
     decided: Mapping[str, Any] = terms.NO_CHANGES,
     names: Sequence[str] = (),
     begins_ms: int | None = None,
@@ -215,7 +215,7 @@ async def _start_all(
             _end_all([(node, marks[node.index]) for node in starting if node.index in marks])
         )
         if isinstance(error, TimeoutError):
-            slow = next((node for node in starting if not _answers(node.config())), starting[0])
+            slow = next((node for node in starting if not _has_recorded_ports(node.config())), starting[0])
             tail = processes.log_tail(slow.path)
             raise Refused(
                 "cluster.not_ready", f"{slow.name} is not healthy after {timeout_s:g} s\n{tail}"
@@ -283,7 +283,7 @@ async def wait_healthy(node: NodeFolder, mark: ProcessMark, *, only_answering: b
             if await _is_healthy(session, config, only_answering):
                 return
             if not await asyncio.to_thread(lambda: mark.alive):
-                said = processes.last_words(node.path, DETAIL_CHARS_MAX - len(node.name) - 1)
+                said = processes.exit_reason(node.path, DETAIL_CHARS_MAX - len(node.name) - 1)
                 raise Refused("cluster.node_died", f"{node.name}\n{said}")
 
 
@@ -294,14 +294,14 @@ def forget_ports(config: Config) -> None:
 
 def _places(
     nodes: int, hosts: str | None, ports: Sequence[int], settings: Mapping[str, Mapping[str, Any]]
-) -> list[Place]:
+) -> list[NodeEndpoints]:
     if hosts is not None:
         if nodes > 1 and hosts.format("0") == hosts.format("1"):
             raise Refused(
                 "founding.bad_address", f"{hosts!r} must contain {{}} as a placeholder for the node's number"
             )
         return [
-            Place(
+            NodeEndpoints(
                 f"{hosts.format(index)}:{HOST_P2P_PORT}",
                 (ALL_INTERFACES, HOST_P2P_PORT),
                 (ALL_INTERFACES, HOST_RPC_PORT),
@@ -310,7 +310,7 @@ def _places(
             for index in range(nodes)
         ]
     return [
-        Place(
+        NodeEndpoints(
             f"{LOOPBACK}:{ports[2 * index]}",
             (LOOPBACK, ports[2 * index]),
             (LOOPBACK, ports[2 * index + 1]),
@@ -323,7 +323,7 @@ def _places(
 def _build(
     folder: Path,
     network: str,
-    places: Sequence[Place],
+    places: Sequence[NodeEndpoints],
     decided: Mapping[str, Any],
     names: Sequence[str],
     begins_ms: int | None,
@@ -431,7 +431,7 @@ def _ports(config: Config) -> list[tuple[str, int]]:
 
 
 async def _is_healthy(session: aiohttp.ClientSession, config: Config, only_answering: bool) -> bool:
-    if not _answers(config):
+    if not _has_recorded_ports(config):
         return False
     with contextlib.suppress(aiohttp.ClientError, TimeoutError, OSError):
         async with session.get(f"{rpc_url(config)}/healthz", ssl=False) as response:
@@ -439,7 +439,7 @@ async def _is_healthy(session: aiohttp.ClientSession, config: Config, only_answe
     return False
 
 
-def _answers(config: Config) -> bool:
+def _has_recorded_ports(config: Config) -> bool:
     """Return whether the node has recorded its listening ports."""
     return config.ports_path.exists()
 

@@ -15,7 +15,7 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.layout import PASSPHRASE_FILE
 from consilium.config.loader import read_peers, write_peers
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.runtime import files
 from consilium.runtime.net.ports import LOOPBACK
 from consilium.testkit.cluster.folder import PASSPHRASE_BYTES, NodeFolder, cluster_genesis
@@ -38,7 +38,7 @@ def add_observers(
     for number in range(len(ports) // 2):
         node = NodeFolder(len(nodes) + number, folder / f"node-{len(nodes) + number}")
         p2p, rpc = ports[2 * number : 2 * number + 2]
-        place = Place(
+        place = NodeEndpoints(
             f"{LOOPBACK}:{p2p}", (LOOPBACK, p2p), (LOOPBACK, rpc), role="observer", settings=settings or {}
         )
         passphrase = secrets.token_hex(PASSPHRASE_BYTES)

@@ -178,7 +178,7 @@ def log_tail(folder: Path, lines: int = LOG_TAIL_LINES) -> str:
     return "\n".join(text.splitlines()[-lines:])
 
 
-def last_words(folder: Path, chars_max: int) -> str:
+def exit_reason(folder: Path, chars_max: int) -> str:
     """Return the error at the end of a node's log, or its last lines if there is no error."""
     said = log_tail(folder)
     _, error, rest = said.rpartition("\nerror: ")

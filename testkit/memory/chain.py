@@ -43,7 +43,7 @@ from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.messages import DecidedBlock
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.submissions import Submissions
-from consilium.node.stores.promises import PromiseKeeper
+from consilium.node.stores.promises import VoteLogWriter
 from consilium.p2p.frame import Lane
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
@@ -298,11 +298,11 @@ class FakeSynchroniser:
         return max((height for one, height in self.hints if one == peer), default=0)
 
 
-class RecordingKeeper:
+class RecordingVoteLog:
     """An in-memory vote log that appends an entry to `log` for each durable write."""
 
     def __init__(self, promises: MemoryPromises, log: list[tuple[Any, ...]]) -> None:
-        self._keeper = PromiseKeeper(promises)
+        self._keeper = VoteLogWriter(promises)
         self._log = log
 
     def keep(self, promise: object, batches: object) -> None:
@@ -347,7 +347,7 @@ class HostedNode:
             replica=self.replica,
             executor=self.executor,
             mempool=self.mempool,
-            keeper=RecordingKeeper(self.promises, self.log),
+            keeper=RecordingVoteLog(self.promises, self.log),
             outlet=self.outlet,
             clock=self.clock,
             inbox=self.inbox,

@@ -20,19 +20,19 @@ from consilium.node.custody.custodian import Custodian
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.accountant import Accountant
-from consilium.node.rpc.institutions import SealedAnswers
+from consilium.node.rpc.institutions import EncryptedCallHandler
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.service import Service
 from consilium.node.rpc.status import NodeIdentity, NodeStatus
-from consilium.node.services.private_data.service import LetterDesk
-from consilium.node.services.relay.service import CarryingDesk
+from consilium.node.services.private_data.service import PrivateDataService
+from consilium.node.services.relay.service import RelayService
 from consilium.node.services.signaling.relays import RelayServers
-from consilium.node.services.signaling.service import RoomDesk
+from consilium.node.services.signaling.service import SignalingService
 from consilium.runtime.clock import NodeClock
 from consilium.storage.kv import MemoryKV
 from consilium.storage.vault.disk import Vault
 from consilium.storage.vault.port import EnvelopeStore
-from consilium.storage.vault.private_data import LetterIndex
+from consilium.storage.vault.private_data import PrivateDataIndex
 from consilium.testkit.memory.chain import HostedNode
 
 
@@ -129,9 +129,9 @@ def service_of(node: HostedNode, vault: Vault | None = None, custodian: Custodia
     return service
 
 
-def carrying_of(node: HostedNode, wallet: Wallet | None, **section: Any) -> CarryingDesk:
+def carrying_of(node: HostedNode, wallet: Wallet | None, **section: Any) -> RelayService:
     """Build the service that submits relayed operations as this wallet's institution."""
-    return CarryingDesk(
+    return RelayService(
         CarryingSection(**section),
         wallet=wallet,
         executor=node.executor,
@@ -141,10 +141,10 @@ def carrying_of(node: HostedNode, wallet: Wallet | None, **section: Any) -> Carr
     )
 
 
-def rooms_of(node: HostedNode, own: bytes | None, **section: Any) -> RoomDesk:
+def rooms_of(node: HostedNode, own: bytes | None, **section: Any) -> SignalingService:
     """Build an institution's signaling service."""
     rules: Any = node.executor
-    return RoomDesk(
+    return SignalingService(
         own=own,
         is_first=lambda: True,
         chain_id=node.harness.chain_id,
@@ -162,7 +162,7 @@ class CallsHere:
     def __init__(self, node: HostedNode) -> None:
         self.service: Service | None = None
         self._node = node
-        self._answers: dict[bytes, SealedAnswers] = {}
+        self._answers: dict[bytes, EncryptedCallHandler] = {}
 
     async def ask(self, institution: bytes, sealed: bytes) -> bytes:
         wallet = next((one for one in self._node.harness.wallets if one.identity == institution), None)
@@ -173,7 +173,7 @@ class CallsHere:
             own._carrying = carrying_of(self._node, wallet)
             if own._rooms._own != institution:
                 own._rooms = rooms_of(self._node, institution)
-            self._answers[institution] = SealedAnswers(
+            self._answers[institution] = EncryptedCallHandler(
                 wallet.encryption, own, METHODS, metrics=Metrics(), on_broken=_break
             )
         said = await self._answers[institution].answer(sealed)
@@ -186,16 +186,16 @@ def _break(broken: InvariantBroken) -> None:
     raise broken
 
 
-def _letters(node: HostedNode, vault: EnvelopeStore) -> LetterDesk:
+def _letters(node: HostedNode, vault: EnvelopeStore) -> PrivateDataService:
     async def confirm() -> None:
         """Return immediately, because a single validator is always up to date."""
 
-    return LetterDesk(
+    return PrivateDataService(
         chain_id=node.harness.chain_id,
         ledger=LedgerReader(node.executor.store),
         kinds=lambda: letter_kinds(node.executor.store),
         vault=vault,
-        index=LetterIndex(MemoryKV()),
+        index=PrivateDataIndex(MemoryKV()),
         clock=NodeClock(node.clock.now_ms),
         confirm=confirm,
         next_block=lambda: node.waiters.next_block,

@@ -39,7 +39,7 @@ EXCEPTIONS = {
         "node/consensus/joining.py:run",
         "node/consensus/restart.py:_end_silence",
         "node/custody/release_reporter.py:_tell_all",
-        "node/stores/searching.py:search",
+        "node/stores/state_scan.py:search",
         "node/sync/snapshots.py:run",
     ),
 }

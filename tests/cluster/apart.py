@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from consilium.ledger.errors import Refused
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.cluster.processes import PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
@@ -85,9 +85,9 @@ class Switch:
         run("ip", "link", "set", f"w{index}", "down")
 
 
-def place(index: int) -> Place:
+def place(index: int) -> NodeEndpoints:
     address = f"10.71.0.{index + 1}"
-    return Place(f"{address}:{P2P_PORT}", (address, P2P_PORT), (f"10.72.{index}.2", RPC_PORT))
+    return NodeEndpoints(f"{address}:{P2P_PORT}", (address, P2P_PORT), (f"10.72.{index}.2", RPC_PORT))
 
 
 def program(node: NodeFolder) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from consilium.cli import main
-from consilium.cli.doctor import surroundings
+from consilium.cli.doctor import host_checks
 from consilium.testkit.cluster.folder import create_cluster, start_cluster, stop_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -28,7 +28,7 @@ def run(*arguments: str) -> tuple[int, str]:
 def test_who_is_missed_is_named_and_comes_back_as_typed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(surroundings, "SYNC_SLOW_MS", 60_000.0)  # the disk may have much else to do
+    monkeypatch.setattr(host_checks, "SYNC_SLOW_MS", 60_000.0)  # the disk may have much else to do
     folder = tmp_path / "net"
     node = str(create_cluster(folder, 4, names=NAMES)[0].path)
     try:

@@ -11,7 +11,7 @@ import pytest
 from consilium.cli.demo.canaries import find, needles_of
 from consilium.client.crypto import group
 from consilium.client.crypto.release import Partial
-from consilium.node.services.patient_index.api import Question
+from consilium.node.services.patient_index.api import SignedLookup
 from consilium.node.services.patient_index.directory import Directory
 from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
 from consilium.node.services.patient_index.service import DIRECTORY_FILE
@@ -35,10 +35,10 @@ class Liar(FakeNode):
 
 
 class LyingDesk:
-    async def part(self, question: Question, key: bytes, point: bytes) -> Partial:
+    async def part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
         return Partial(1, group.multiply_base(group.random_scalar()), bytes(64))
 
-    async def look(self, question: Question, locator: bytes) -> bytes:
+    async def look(self, question: SignedLookup, locator: bytes) -> bytes:
         return bytes(56)
 
 

@@ -32,7 +32,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.stores.disk import init_stores
 from consilium.runtime import files
 from consilium.runtime.files import load_node_key
@@ -81,7 +81,7 @@ def newcomer_folder(cluster: LocalCluster) -> tuple[NodeFolder, Wallet]:
     passphrase = secrets.token_hex(32)
     with Reservation(2) as reserved:
         p2p, rpc = reserved.ports
-    place = Place(f"{LOOPBACK}:{p2p}", (LOOPBACK, p2p), (LOOPBACK, rpc))
+    place = NodeEndpoints(f"{LOOPBACK}:{p2p}", (LOOPBACK, p2p), (LOOPBACK, rpc))
     ceremony.make_folder(
         path,
         "node-4",

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client.rpc.letters import TRIES_MAX
+from consilium.client.rpc.private_data_calls import TRIES_MAX
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import WARD, Desk

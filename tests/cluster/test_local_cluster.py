@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from consilium.ledger.errors import Refused
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.testkit.cluster import folder as clusters
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.cluster.processes import PROGRAM, ProcessMark, running
@@ -41,7 +41,7 @@ def _marks(cluster: LocalCluster) -> list[ProcessMark]:
 
 
 def test_places_are_one_of_each_node_and_have_their_own_settings() -> None:
-    place = Place("node.example:7100", ("127.0.0.1", 7100))
+    place = NodeEndpoints("node.example:7100", ("127.0.0.1", 7100))
     for wrong in ({"nodes": 2}, {"cuttable": True}, {"settings": {"log": {"level": "debug"}}}):
         with pytest.raises(ValueError, match="places"):
             LocalCluster(**{"nodes": 1, "places": [place], **wrong})  # type: ignore[arg-type]

@@ -11,7 +11,7 @@ import pytest
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.bulk.wards.list_store import PatientListStore
 from tests.cluster.desk import Desk
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.test_links_page import findings
@@ -58,7 +58,7 @@ async def test_a_chart_is_found_asked_for_and_read(
         for one, name in ((ada, "Ada Lovelace"), (ben, "Ben Olsen"))
     ]
     ward = {"resourceType": "Group", "id": "ward-3", "type": "person", "actual": True, "name": "Ward 3"}
-    lists = KeptLists(consilium_cluster.nodes[CLINIC].path / "data" / "gateway" / "lists")
+    lists = PatientListStore(consilium_cluster.nodes[CLINIC].path / "data" / "gateway" / "lists")
     lists.write("Group", "ward-3", {**ward, "member": people})
 
     async with endpoint_with(consilium_cluster, CLINIC, Wallet.create("Dr Lee", "practitioner")):

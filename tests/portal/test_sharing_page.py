@@ -15,7 +15,7 @@ from consilium.client.operations.consent import emergency, representation
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
-from consilium.config.staff_names import book_of
+from consilium.config.staff_names import staff_address_book
 from consilium.contracts.access.disclosures import ConsultAccounting
 from consilium.contracts.registry import operation
 from consilium.testkit.synthetic.patients import generate_bundle
@@ -50,7 +50,7 @@ async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visito
     assert count
     lee = Wallet.create("Lee", "practitioner")
     await sdk.records.enrol(ward, "practitioner", lee)
-    book_of(consilium_cluster.nodes[0].path).call(lee.identity, "Dr. Lee")
+    staff_address_book(consilium_cluster.nodes[0].path).call(lee.identity, "Dr. Lee")
     (own, *_) = await sdk.history.records_of(consilium_cluster.clients[0], ada.identity)
     await sdk.own_records.read_own(consilium_cluster.session(0, lee), "TREAT", ada.identity, [own.record])
 

@@ -37,7 +37,7 @@ from consilium.node.mempool.submitter import SUBMIT_TIMEOUT_S, Submitter
 from consilium.node.peers.messages import Kind, Tip
 from consilium.node.peers.port import BulkLane
 from consilium.node.stores.promises import (
-    PromiseKeeper,
+    VoteLogWriter,
     recall,
 )
 from consilium.node.sync.synchroniser import Synchroniser
@@ -221,9 +221,9 @@ class Host:
             self.key, self.cluster.founding.chain_id, MempoolLimits(), first_sequence, contracts().weight
         )
 
-    def new_keeper(self) -> PromiseKeeper:
+    def new_keeper(self) -> VoteLogWriter:
         """On this disk."""
-        return PromiseKeeper(self.disk.promises)
+        return VoteLogWriter(self.disk.promises)
 
     async def _tick(self) -> None:
         while True:

@@ -20,7 +20,7 @@ from consilium.ledger.batch import VerifiedBatch
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.transaction import Operation
 from consilium.node.consensus.executor import SeenWindow
-from consilium.node.stores.promises import PromiseKeeper
+from consilium.node.stores.promises import VoteLogWriter
 from consilium.storage.chain import Tip
 from scripts._simulate import regressions
 from tests.conftest import PROJECT
@@ -207,7 +207,7 @@ def first_violation(broken: type[Host], shown_by: int = 0) -> str | None:
     return None
 
 
-class _Forgetting(PromiseKeeper):
+class _Forgetting(VoteLogWriter):
     def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None:
         """Nothing."""
 
@@ -215,7 +215,7 @@ class _Forgetting(PromiseKeeper):
 class Forgetful(Host):
     """Honest, but its disk keeps no promise."""
 
-    def new_keeper(self) -> PromiseKeeper:
+    def new_keeper(self) -> VoteLogWriter:
         return _Forgetting(self.disk.promises)
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
-from consilium.contracts.erasure import forgetting
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections, writing
 from consilium.ledger import codec
@@ -44,7 +44,7 @@ TOLD: list[tuple[str, codec.Wire]] = [
     *(anchored(15, 53), *completed(53, "none"), ("writing.hidden", writing.Decided(AUTHOR, one(53)))),
     *(anchored(16, 54), *completed(54, "none"), ("writing.confirmed", writing.Decided(AUTHOR, one(54)))),
     anchored(17, 55),  # not complete
-    ("erasure.carried_out", forgetting.Erased(one(60), PATIENT, [one(12)], [b"\x03" * 32], None, None)),
+    ("erasure.carried_out", erasure_types.Erased(one(60), PATIENT, [one(12)], [b"\x03" * 32], None, None)),
 ]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from consilium.gateway.charts.assembly import Written, arrange
+from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
 from consilium.gateway.rest.bundles import bundle_entry, searchset
 
 ADA, CLINIC, HOSPITAL = b"A" * 16, b"C" * 16, b"H" * 16
@@ -15,8 +15,8 @@ BASE = "http://localhost:1/fhir"
 RECORDED_MS = 1_800_000_000_000
 
 
-def written(number: int, resource: dict, *, confirmed: bool = True) -> Written:
-    return Written(
+def written(number: int, resource: dict, *, confirmed: bool = True) -> ChartRecord:
+    return ChartRecord(
         record=bytes([number]) * 16,
         author=HOSPITAL,
         recorded_ms=RECORDED_MS + number * 1_000,
@@ -39,7 +39,7 @@ def test_a_chart_is_read_from_the_endpoint(run_node: Callable[..., str]) -> None
         written(3, {"resourceType": "AllergyIntolerance", "code": {"text": "Latex"}}, confirmed=False),
         written(4, {"resourceType": "Observation", "code": {"text": "Pulse"}}),
     ]
-    entries = [bundle_entry(one, BASE) for one in arrange(b"n" * 32, ADA, CLINIC, found).entries]
+    entries = [bundle_entry(one, BASE) for one in assemble_chart(b"n" * 32, ADA, CLINIC, found).entries]
     pages = [
         searchset(entries[:1:-1], BASE, 4, f"{BASE}/Patient/{ADA.hex()}/$everything?_from=1"),
         searchset(entries[1::-1], BASE, 4),

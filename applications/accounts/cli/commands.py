@@ -32,20 +32,20 @@ from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
 from consilium.applications.accounts.cli.context import Desk, NoteOption
 from consilium.applications.accounts.cli.parsers import (
-    Asked,
+    AmountArgument,
     Issuer,
     Source,
-    Sum,
     TheirProgramme,
     To,
-    in_sums,
+    TypedAmount,
+    formatted_amounts,
 )
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.errors import INCOMPLETE
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations import queries
-from consilium.applications.accounts.operations.queries import Waiting
+from consilium.applications.accounts.operations.queries import OpenHold
 from consilium.applications.accounts.operations.statement import to_csv
 from consilium.client import SECRET_MODE, Committed, Session, free_path, new_id, write_new
 from consilium.contracts.api import DAY_MS, ID_BYTES
@@ -89,7 +89,7 @@ async def open_(
     and payments to you take it out.
     """
     digits = money.digits_of(code)
-    asked = Sum(*money.with_currency(limit))
+    asked = TypedAmount(*money.with_currency(limit))
     if asked.code not in (None, code):
         raise Refused("cli.bad_value", f"the limit for {code} must not be given in {asked.code}")
     units = money.minor_units(asked.text, digits)
@@ -139,7 +139,7 @@ async def transfer(
     session: Session,
     chosen: Node,
     report: Report,
-    asked: Asked,
+    asked: AmountArgument,
     to: To,
     programme: TheirProgramme = None,
     source: Source = None,
@@ -150,7 +150,7 @@ async def transfer(
     receiver = to if programme is None else await parsers.programme(session, to, programme)
     holder, currency, units = await parsers.payer(session, source, asked, issuer, receiver)
     part = contract.Part(receiver, units, None)
-    with in_sums(currency):
+    with formatted_amounts(currency):
         done = await Desk(session, chosen, report).once(
             ("transfer", holder, receiver, currency.id, units, note),
             lambda keep: client.transfer(session, currency.id, [part], source=holder, keep=keep),
@@ -164,7 +164,7 @@ async def transfer(
     )
 
 
-def _awaited(
+def _awaited_fact(
     fact: Annotated[
         str | None,
         option(
@@ -212,14 +212,14 @@ async def hold(
     session: Session,
     chosen: Node,
     report: Report,
-    asked: Asked,
+    asked: AmountArgument,
     to: To,
     until: options.Until,
     programme: TheirProgramme = None,
     decides: Annotated[
         Literal["payer", "receiver"], option("--decides", "Which party can authorise the payout.")
     ] = "payer",
-    fact: Annotated[tuple[str, bytes, bytes | None] | None, Made(_awaited)] = None,
+    fact: Annotated[tuple[str, bytes, bytes | None] | None, Made(_awaited_fact)] = None,
     source: Source = None,
     issuer: Issuer = None,
     note: NoteOption = None,
@@ -250,7 +250,7 @@ async def hold(
         return done
 
     said = ("hold", holder, receiver, currency.id, units, rule, *(fact or ()), note)
-    with in_sums(currency):
+    with formatted_amounts(currency):
         done = await Desk(session, chosen, report).once(said, perform, beside=(made.hex(),), note=note)
     (identifier,) = done.beside
     await parsers.name_programmes(session, (holder, receiver))
@@ -280,7 +280,7 @@ async def give(
     session: Session,
     chosen: Node,
     report: Report,
-    asked: Asked,
+    asked: AmountArgument,
     until: options.Until,
     count: Annotated[int, option("--count N", "Number of recipients.", min=1, max=client.VOUCHERS_MAX)] = 1,
     each: Annotated[
@@ -305,7 +305,7 @@ async def give(
     vouchers were issued together, so issue many in one batch and distribute them in random order.
     """
     holder, currency, units = await parsers.payer(session, source, asked, issuer)
-    amounts = parsers.parted(units, each, currency) * count
+    amounts = parsers.split_amount(units, each, currency) * count
     last_ms = until + -until % DAY_MS  # an exact expiry time would link vouchers that were issued together
     fresh = [voucher.new() for _ in amounts]
 
@@ -316,12 +316,12 @@ async def give(
         return done
 
     said, codes = ("give", holder, currency.id, amounts, note), [one.code for one in fresh]
-    with in_sums(currency):
+    with formatted_amounts(currency):
         here = Desk(session, chosen, report)
         done = await here.once(said, perform, beside=codes, note=note, however_late=True)
     a_person = len(amounts) // count
     made = [
-        output.Given(voucher.read(code), units, place // a_person + 1)
+        output.IssuedVoucher(voucher.read(code), units, place // a_person + 1)
         for place, (code, units) in enumerate(zip(done.beside, amounts, strict=True))
     ]
     if print_to is not None:
@@ -363,9 +363,9 @@ async def take(
     identifier = held.hold if isinstance(held, Voucher) else held
 
     async def perform(keep: Keep) -> Committed:
-        found = await parsers.standing_hold(session, identifier)
+        found = await parsers.active_hold(session, identifier)
         units = None if amount is None else parsers.sum_([amount]).of(found.currency)
-        with in_sums(found.currency):
+        with formatted_amounts(found.currency):
             return await client.take(session, held, units, keep=keep)
 
     done = await Desk(session, chosen, report).once(("take", identifier, amount, note), perform, note=note)
@@ -408,7 +408,7 @@ async def release(
         found = [one for one in await _holds(session, session.identity) if time_ms >= one.held.until_ms]
     else:
         named = dict.fromkeys(hexadecimal(one, ID_BYTES, parsers.HELD) for one in held or ())
-        found = [await parsers.standing_hold(session, one) for one in named]
+        found = [await parsers.active_hold(session, one) for one in named]
     for start in range(0, len(found), client.RELEASED_MAX):
         await client.release(session, *(one.id for one in found[start : start + client.RELEASED_MAX]))
     value = [
@@ -444,7 +444,7 @@ async def currencies(session: Session) -> Answer:
 @unsigned
 async def balance(session: Session, chosen: Node, who: Who = None) -> Answer:
     """Show the balances of an institution and its programmes. An issuer's own currency is shown as a debt."""
-    owner = await _meant(session, chosen, who)
+    owner = await _account_owner(session, chosen, who)
     own = await client.programmes(session, owner)
     found = [
         one for holder in (owner, *(one.id for one in own)) for one in await client.balance(session, holder)
@@ -457,7 +457,7 @@ async def balance(session: Session, chosen: Node, who: Who = None) -> Answer:
 @unsigned
 async def holds(session: Session, chosen: Node, who: Who = None) -> Answer:
     """List the holds from or for an institution and its programmes, with their conditions and expiry times."""
-    owner = await _meant(session, chosen, who)
+    owner = await _account_owner(session, chosen, who)
     found = await _holds(session, owner)
     await parsers.name_programmes(
         session, (who for one in found for who in (one.held.source, one.held.to) if who)
@@ -515,7 +515,7 @@ async def statement(
 
     Entries are numbered, so a missing entry is detected. If you gave a payment a `--note`, the statement shows it.
     """
-    owner = await _meant(session, chosen, who)
+    owner = await _account_owner(session, chosen, who)
     holder = owner if programme is None else await parsers.programme(session, owner, programme)
     found_in = await client.currency(session, currency, issuer=issuer, holder=holder)
     found = await client.statement(session, found_in, holder, since_ms=since, until_ms=until)
@@ -533,7 +533,7 @@ async def statement(
     return answer
 
 
-async def _meant(session: Session, chosen: Node, who: bytes | None) -> bytes:
+async def _account_owner(session: Session, chosen: Node, who: bytes | None) -> bytes:
     """Return the given institution, or else the one that runs the node.
 
     Raises Refused `cli.bad_value` if there is no default, and `identity.unknown`.
@@ -543,7 +543,7 @@ async def _meant(session: Session, chosen: Node, who: bytes | None) -> bytes:
     return owner
 
 
-async def _holds(session: Session, owner: bytes) -> list[Waiting]:
+async def _holds(session: Session, owner: bytes) -> list[OpenHold]:
     """Return the holds of an institution and all its programmes, without duplicates."""
     own = await client.programmes(session, owner)
     found = {

@@ -26,7 +26,7 @@ from consilium.appkit import (
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
 from consilium.applications.accounts.cli.context import Desk
-from consilium.applications.accounts.cli.parsers import Asked, Issuer, To, in_sums
+from consilium.applications.accounts.cli.parsers import AmountArgument, Issuer, To, formatted_amounts
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations import queries
@@ -41,7 +41,7 @@ VoucherArgument = Annotated[
         "VOUCHER", "The voucher's code or link, or a file that contains it.", parser=parsers.shown_voucher
     ),
 ]
-Thing = Annotated[
+SubjectArgument = Annotated[
     bytes,
     argument(
         "ID",
@@ -55,7 +55,7 @@ Thing = Annotated[
 @unsigned
 async def show(session: Session, held: VoucherArgument) -> Answer:
     """Show a voucher's value, its expiry date, where it is accepted, and its pledges."""
-    found = await parsers.standing_hold(session, held.hold)
+    found = await parsers.active_hold(session, held.hold)
     bound = await session.state(contract.BOUND, found.held.source)
     await parsers.name_programmes(session, (found.held.source,))
     return output.voucher(found, [] if bound is None else bound.places, await session.tip_ms())
@@ -75,7 +75,7 @@ async def pledge(
     chosen: Node,
     report: Report,
     held: VoucherArgument,
-    asked: Asked,
+    asked: AmountArgument,
     to: To,
     until: options.Until,
     fact: Annotated[str, option("--fact KIND", "Kind of event that unlocks the money, such as visit.owed.")],
@@ -93,9 +93,9 @@ async def pledge(
     The pledged amount cannot be spent elsewhere. When the pledge expires, the amount returns to the voucher
     automatically.
     """
-    found = await parsers.standing_hold(session, held.hold)
+    found = await parsers.active_hold(session, held.hold)
     units, awaited = asked.of(found.currency), Awaited(fact, to, about)
-    with in_sums(found.currency):
+    with formatted_amounts(found.currency):
         done = await Desk(session, chosen, report).once(
             ("pledge", held.hold, to, units, fact, about),
             lambda keep: client.pledge(session, held, to, units, awaited, until, keep=keep),
@@ -114,11 +114,11 @@ async def pledge(
 
 @app.command("collect", epilog=example("consilium accounts collect 9f3e… --node demo/node-0"))
 @signed(by=anybody)
-async def collect(session: Session, chosen: Node, report: Report, thing: Thing) -> Answer:
+async def collect(session: Session, chosen: Node, report: Report, thing: SubjectArgument) -> Answer:
     """Collect money that is pledged to you from a voucher or a hold, after the awaited event has happened."""
 
     async def perform(keep: Keep) -> Committed:
-        one = await _waiting(session, thing)
+        one = await _own_pledge(session, thing)
         if one.is_part:
             return await client.collect(session, one.id, thing, keep=keep)
         return await client.take(session, one.id, keep=keep)
@@ -139,15 +139,15 @@ async def collect(session: Session, chosen: Node, report: Report, thing: Thing) 
 
 @app.command("waive", epilog=example("consilium accounts waive 9f3e… --node demo/node-0"))
 @signed(by=anybody)
-async def waive(session: Session, thing: Thing) -> Answer:
+async def waive(session: Session, thing: SubjectArgument) -> Answer:
     """Waive money that is pledged to you. It returns to its owner immediately."""
-    one = await _waiting(session, thing)
+    one = await _own_pledge(session, thing)
     done = await (client.waive(session, one.id, thing) if one.is_part else client.release(session, one.id))
     value = {"hold": one.id.hex(), **output.in_currency(one.units, one.currency), **committed(done)}
     return Answer(value, f"You waived {one.currency.written(one.units)}")
 
 
-async def _waiting(session: Session, thing: bytes) -> Pledged:
+async def _own_pledge(session: Session, thing: bytes) -> Pledged:
     """Return the pledge for this subject that is addressed to the caller or one of its programmes.
 
     Raises Refused `accounts.not_pledged`, naming any other receivers.
@@ -218,7 +218,7 @@ async def bind(
 async def grant(
     session: Session,
     earned: VoucherArgument,
-    asked: Asked,
+    asked: AmountArgument,
     of: Annotated[bytes, option("--of WHO", "The institution that owns the programme.", parser=identity_id)],
     programme: Annotated[str, option("--programme NAME", "Name of the programme.")],
     issuer: Issuer = None,
@@ -230,7 +230,7 @@ async def grant(
     source = await parsers.programme(session, of, programme)
     currency = await queries.currency(session, asked.code, issuer=issuer, holder=source)
     units = asked.of(currency)
-    with in_sums(currency):
+    with formatted_amounts(currency):
         done = await client.grant(session, earned, source, currency.id, units)
     value = {"hold": earned.hold.hex(), **output.in_currency(units, currency), **committed(done)}
     return Answer(value, f"The voucher is worth {currency.written(units)}")

@@ -13,7 +13,7 @@ from rich.console import Group, RenderableType
 from consilium.appkit import Answer, naming, qr, table, when
 from consilium.applications.accounts.contract import Held, Rule, free, waiting
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations.queries import Balance, Currency, Waiting
+from consilium.applications.accounts.operations.queries import Balance, Currency, OpenHold
 from consilium.applications.accounts.operations.statement import VOUCHERS, Statement
 from consilium.client import SECRET_MODE, write_new
 from consilium.formats import money
@@ -89,7 +89,7 @@ def balances(found: Sequence[Balance], ends: Mapping[bytes, int], time_ms: int) 
     return Answer(value, table("Balances", ("account", "balance", "until"), rows))
 
 
-def holds(found: Sequence[Waiting], time_ms: int) -> Answer:
+def holds(found: Sequence[OpenHold], time_ms: int) -> Answer:
     """Format holds with their receivers, payout conditions and expiry times."""
     value = [
         {
@@ -107,7 +107,7 @@ def holds(found: Sequence[Waiting], time_ms: int) -> Answer:
     ]
     if not found:
         return Answer(value, "Nothing is held.")
-    alike: dict[object, list[Waiting]] = {}
+    alike: dict[object, list[OpenHold]] = {}
     for one in found:
         held = one.held
         is_voucher = held.rule == "key"
@@ -123,7 +123,7 @@ def holds(found: Sequence[Waiting], time_ms: int) -> Answer:
     return Answer(value, table(f"Held: {total(found)}", columns, rows))
 
 
-def _row(one: Waiting, others: int, time_ms: int) -> tuple[str, ...]:
+def _row(one: OpenHold, others: int, time_ms: int) -> tuple[str, ...]:
     """Return the table row for a hold, or for a group of vouchers that differ only in their codes."""
     held, amount = one.held, one.currency.written(one.held.amount)
     return (
@@ -131,12 +131,12 @@ def _row(one: Waiting, others: int, time_ms: int) -> tuple[str, ...]:
         f"{others + 1} × {amount}" if others else amount,
         held.source.hex(),
         held.to.hex() if held.to else "the voucher's bearer",
-        "expired: release it" if time_ms >= held.until_ms else _by(held),
+        "expired: release it" if time_ms >= held.until_ms else _payout_condition(held),
         when(held.until_ms),
     )
 
 
-def _pledged(one: Waiting, time_ms: int) -> list[tuple[str, ...]]:
+def _pledged(one: OpenHold, time_ms: int) -> list[tuple[str, ...]]:
     """Return a table row for each active pledge on a voucher."""
     return [
         (
@@ -151,7 +151,7 @@ def _pledged(one: Waiting, time_ms: int) -> list[tuple[str, ...]]:
     ]
 
 
-def _waits(one: Waiting, time_ms: int) -> list[dict[str, Any]]:
+def _waits(one: OpenHold, time_ms: int) -> list[dict[str, Any]]:
     return [
         {
             **in_currency(part.amount, one.currency),
@@ -164,7 +164,7 @@ def _waits(one: Waiting, time_ms: int) -> list[dict[str, Any]]:
     ]
 
 
-def voucher(one: Waiting, places: Sequence[bytes], time_ms: int) -> Answer:
+def voucher(one: OpenHold, places: Sequence[bytes], time_ms: int) -> Answer:
     """Format a voucher's available value, its pledges and where it is accepted."""
     held, written = one.held, one.currency.written
     units = free(held, time_ms)
@@ -192,7 +192,7 @@ def voucher(one: Waiting, places: Sequence[bytes], time_ms: int) -> Answer:
     return Answer(value, "\n".join(lines))
 
 
-def total(found: Sequence[Waiting]) -> str:
+def total(found: Sequence[OpenHold]) -> str:
     """Return the total of the holds in each currency, such as `120.50 USD, 30.00 EUR`."""
     sums: dict[Currency, int] = {}
     for one in found:
@@ -248,7 +248,7 @@ def statement(found: Statement, notes: Mapping[bytes, str]) -> Answer:
     return Answer(value, Group(*parts))
 
 
-class Given(NamedTuple):
+class IssuedVoucher(NamedTuple):
     """An issued voucher with its value and the number of its recipient in the batch."""
 
     voucher: Voucher
@@ -256,7 +256,7 @@ class Given(NamedTuple):
     person: int
 
 
-def vouchers(given: Sequence[Given], currency: Currency, until_ms: int) -> Answer:
+def vouchers(given: Sequence[IssuedVoucher], currency: Currency, until_ms: int) -> Answer:
     """Format newly issued vouchers for the terminal, as QR codes or as a table."""
     value = [
         {
@@ -282,7 +282,7 @@ def vouchers(given: Sequence[Given], currency: Currency, until_ms: int) -> Answe
 
 
 def print_vouchers(
-    path: Path, given: Sequence[Given], currency: Currency, until_ms: int, network: str
+    path: Path, given: Sequence[IssuedVoucher], currency: Currency, until_ms: int, network: str
 ) -> None:
     """Write the vouchers to a printable HTML page. Raises Refused `cli.unwritable`."""
     sections = "\n".join(
@@ -308,7 +308,7 @@ def next_step(rule: Rule) -> str:
     return "To pay it out, run" if rule == "payer" else "To take it, the receiver runs"
 
 
-def _by(held: Held) -> str:
+def _payout_condition(held: Held) -> str:
     match held.rule:
         case "payer":
             return "when the payer approves"

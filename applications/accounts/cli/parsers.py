@@ -28,7 +28,7 @@ from consilium.applications.accounts.errors import BAD_CODE, NO_PROGRAMME
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations import queries
-from consilium.applications.accounts.operations.queries import Currency, Waiting
+from consilium.applications.accounts.operations.queries import Currency, OpenHold
 from consilium.client import Session, named_file
 from consilium.contracts.api import ID_BYTES
 from consilium.formats import (
@@ -67,7 +67,7 @@ Source = Annotated[
 ]
 
 
-class Sum(NamedTuple):
+class TypedAmount(NamedTuple):
     """An amount as it was typed, with its optional currency code."""
 
     text: str
@@ -86,15 +86,15 @@ class Sum(NamedTuple):
         return found
 
 
-def sum_(amount: Amount) -> Sum:
+def sum_(amount: Amount) -> TypedAmount:
     """Parse an amount that is given as one argument or two. Raises Refused `money.*`, `cli.bad_value`."""
     option = next((one for one in amount if re.match(r"-[^0-9.,]", one)), None)
     if option is not None:
         raise Refused("cli.bad_value", f"there is no option {option}")
-    return Sum(*money.with_currency(" ".join(amount)))
+    return TypedAmount(*money.with_currency(" ".join(amount)))
 
 
-Asked = Annotated[Sum, Made(sum_)]
+AmountArgument = Annotated[TypedAmount, Made(sum_)]
 To = Annotated[bytes, option("--to WHO", "The receiving institution.", parser=identity_id)]
 TheirProgramme = Annotated[
     str | None, option("--programme NAME", "Pay this programme of the receiving institution.")
@@ -102,7 +102,11 @@ TheirProgramme = Annotated[
 
 
 async def payer(
-    session: Session, source: str | None, asked: Sum, issuer: bytes | None, partner: bytes | None = None
+    session: Session,
+    source: str | None,
+    asked: TypedAmount,
+    issuer: bytes | None,
+    partner: bytes | None = None,
 ) -> tuple[bytes, Currency, int]:
     """Resolve the paying account, the currency and the amount in minor units."""
     holder = session.identity if source is None else await programme(session, session.identity, source)
@@ -110,7 +114,7 @@ async def payer(
     return holder, found, asked.of(found)
 
 
-def parted(units: int, each: str | None, currency: Currency) -> list[int]:
+def split_amount(units: int, each: str | None, currency: Currency) -> list[int]:
     """Split an amount into vouchers of `each` and a remainder. Raises Refused `money.*`, `cli.bad_value`."""
     if each is None:
         return [units]
@@ -181,7 +185,7 @@ async def name_programmes(session: Session, holders: Iterable[bytes]) -> None:
             called.know([Known(id_, one.name, voucher=owner, at=owner)])
 
 
-async def standing_hold(session: Session, identifier: bytes) -> Waiting:
+async def active_hold(session: Session, identifier: bytes) -> OpenHold:
     """Return a hold that still has money. Raises Refused `accounts.unknown_hold`, describing the last payout."""
     found = await queries.hold(session, identifier)
     if found is None:
@@ -220,7 +224,7 @@ def _in_file(path: Path) -> Voucher:
 
 
 @contextmanager
-def in_sums(currency: Currency) -> Iterator[None]:
+def formatted_amounts(currency: Currency) -> Iterator[None]:
     """Rewrite minor units in the details of ledger errors as formatted amounts in this currency."""
     try:
         yield

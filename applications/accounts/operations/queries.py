@@ -46,7 +46,7 @@ class Balance:
 
 
 @dataclass(frozen=True, slots=True)
-class Waiting:
+class OpenHold:
     """A hold with its id, its currency and its current state."""
 
     id: bytes
@@ -71,7 +71,7 @@ class Pledged:
 
 
 @dataclass(frozen=True, slots=True)
-class Move:
+class HoldPayout:
     """A payout or refund from a hold."""
 
     currency: Currency
@@ -152,7 +152,7 @@ async def programmes(session: Session, owner: bytes | None = None) -> list[Stand
     return await standing(session, contract.OWN, contract.PROGRAMMES, owner or session.identity)
 
 
-async def holds(session: Session, holder: bytes | None = None) -> list[Waiting]:
+async def holds(session: Session, holder: bytes | None = None) -> list[OpenHold]:
     """Return the holds from or for `holder`, oldest first, including expired holds that are not yet refunded.
 
     `holder` can also be the subject of an awaited attestation.
@@ -160,7 +160,7 @@ async def holds(session: Session, holder: bytes | None = None) -> list[Waiting]:
     ids = [one for one, units in (await left(session, holder or session.identity)).items() if units]
     known = {one.id: one for one in await currencies(session)}
     found = zip(ids, await session.states(contract.HOLDS, ids) if ids else (), strict=True)
-    return [Waiting(id_, known[held.currency], held) for id_, held in found if held is not None]
+    return [OpenHold(id_, known[held.currency], held) for id_, held in found if held is not None]
 
 
 async def left(session: Session, subject: bytes) -> dict[bytes, int]:
@@ -174,11 +174,11 @@ async def left(session: Session, subject: bytes) -> dict[bytes, int]:
     return found
 
 
-async def hold(session: Session, identifier: bytes) -> Waiting | None:
+async def hold(session: Session, identifier: bytes) -> OpenHold | None:
     """Return a hold, or None if it does not exist or is empty."""
     held = await session.state(contract.HOLDS, identifier)
     known = {one.id: one for one in await currencies(session)}
-    return None if held is None else Waiting(identifier, known[held.currency], held)
+    return None if held is None else OpenHold(identifier, known[held.currency], held)
 
 
 async def pledged(session: Session, subject: bytes) -> list[Pledged]:
@@ -196,13 +196,15 @@ async def pledged(session: Session, subject: bytes) -> list[Pledged]:
     return found
 
 
-async def moves(session: Session, identifier: bytes) -> AsyncIterator[Move]:
+async def moves(session: Session, identifier: bytes) -> AsyncIterator[HoldPayout]:
     """Yield the payouts and refunds of a hold in order."""
     known = {one.id: one for one in await currencies(session)}
     async for item, told in entries(session, identifier):
         units = change(told, known[told.currency])
         if units > 0:
-            yield Move(known[told.currency], units, told.holder, item.event.time_ms, item.event.transaction)
+            yield HoldPayout(
+                known[told.currency], units, told.holder, item.event.time_ms, item.event.transaction
+            )
 
 
 # --- shared with statements -------------------------------------------------------------------------------------------

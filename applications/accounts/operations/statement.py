@@ -43,7 +43,7 @@ FAULTS_MAX: Final = 5
 """The maximum number of faults that a statement reports."""
 
 
-What = Literal["came back", "held", "paid", "received", "taken"]
+EntryKind = Literal["came back", "held", "paid", "received", "taken"]
 """The kind of an entry. `taken` means received from another party's hold."""
 
 
@@ -56,7 +56,7 @@ class Entry:
 
     number: int
     time_ms: int
-    what: What
+    what: EntryKind
     change: int
     balance: int
     other: bytes | None
@@ -205,7 +205,7 @@ async def _is_known_since(session: Session, since_ms: int) -> bool:
 def _entry(item: EventAt, told: Booked, currency: Currency) -> Entry:
     sign = -1 if told.holder == currency.issuer else 1
     change = queries.change(told, currency)
-    what: What = "received" if change > 0 else "paid"
+    what: EntryKind = "received" if change > 0 else "paid"
     if told.hold is not None:
         what = "came back" if told.back else "taken" if change > 0 else "held"
     return Entry(

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from consilium.appkit import Answer, ExitStatus
 from consilium.applications.claims.cli.tables import Json, table
-from consilium.applications.claims.formats.input_items import Part, Parts
+from consilium.applications.claims.formats.input_items import InputItems, Part
 from consilium.ledger.api import Refused
 
 AT_ONCE: Final = 64
@@ -18,7 +18,7 @@ AT_ONCE: Final = 64
 _T = TypeVar("_T")
 
 
-class Outcome(NamedTuple):
+class ItemOutcome(NamedTuple):
     """The result of one item in a batch. `called` is its display name, and `said` is a summary."""
 
     called: str
@@ -30,10 +30,10 @@ class Outcome(NamedTuple):
 
 async def each(
     things: Sequence[_T],
-    act: Callable[[_T], Awaitable[Outcome]],
+    act: Callable[[_T], Awaitable[ItemOutcome]],
     called: Callable[[_T], str],
     about: Callable[[_T], Hashable],
-) -> list[Outcome]:
+) -> list[ItemOutcome]:
     """Run `act` on each item concurrently, and return the outcomes in input order.
 
     Items with the same `about` key run in sequence. After an RPC failure, the remaining items are not attempted.
@@ -43,7 +43,7 @@ async def each(
     groups: defaultdict[Hashable, list[int]] = defaultdict(list)
     for place, one in enumerate(things):
         groups[about(one)].append(place)
-    found: dict[int, Outcome] = {}
+    found: dict[int, ItemOutcome] = {}
     silence: list[Refused] = []
 
     async def one_after_the_other(places: Sequence[int]) -> None:
@@ -56,18 +56,18 @@ async def each(
                 except Refused as refusal:
                     if refusal.code.startswith("rpc."):
                         silence.append(refusal)
-                    found[place] = Outcome(called(things[place]), "", {}, refusal=refusal)
+                    found[place] = ItemOutcome(called(things[place]), "", {}, refusal=refusal)
 
     await asyncio.gather(*map(one_after_the_other, groups.values()))
     return [found[place] for place in range(len(things))]
 
 
 async def each_part(
-    parts: Parts[_T], act: Callable[[_T], Awaitable[Outcome]], about: Callable[[_T], Hashable]
-) -> list[Outcome]:
+    parts: InputItems[_T], act: Callable[[_T], Awaitable[ItemOutcome]], about: Callable[[_T], Hashable]
+) -> list[ItemOutcome]:
     """Run `act` on each resource in a file, as `each` does, and add the line number to each error."""
 
-    async def one(part: Part[_T]) -> Outcome:
+    async def one(part: Part[_T]) -> ItemOutcome:
         if isinstance(part.said, Refused):
             raise part.said
         return await act(part.said)
@@ -84,7 +84,7 @@ async def each_part(
     ]
 
 
-def answer(done: Sequence[Outcome], what: str) -> Answer:
+def answer(done: Sequence[ItemOutcome], what: str) -> Answer:
     """Format the outcomes as a table, with exit status 1 if any item failed.
 
     A single outcome is shown as one sentence, or raised as Refused if it failed.
@@ -101,7 +101,7 @@ def answer(done: Sequence[Outcome], what: str) -> Answer:
     return Answer([_value(one) for one in done], table(title, ("which", "result"), rows), status)
 
 
-def _value(outcome: Outcome) -> Json:
+def _value(outcome: ItemOutcome) -> Json:
     refusal = outcome.refusal
     if refusal is None:
         return outcome.value
@@ -109,7 +109,7 @@ def _value(outcome: Outcome) -> Json:
     return {"called": outcome.called, "line": outcome.line, "error": told}
 
 
-def _said(outcome: Outcome) -> str:
+def _said(outcome: ItemOutcome) -> str:
     refusal = outcome.refusal
     if refusal is not None:
         return f"{refusal.code}: {_why(refusal, outcome.line)}"

@@ -14,17 +14,17 @@ import typer
 
 from consilium.appkit import Node, argument, codes_in, folder_of, option
 from consilium.applications.claims import client
-from consilium.applications.claims.cli.tables import Seen
+from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import PAYMENTS, is_over
 from consilium.applications.claims.errors import BAD_CODE
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Reply
-from consilium.applications.claims.store import BOOK_FILE, Book, KnownClaim, Side
+from consilium.applications.claims.store import BOOK_FILE, ClaimsDatabase, KnownClaim, Side
 from consilium.applications.claims.workflows import billing
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.applications.claims.workflows.payer import Paying
-from consilium.applications.claims.workflows.sync import News, catch_up
+from consilium.applications.claims.workflows.payer import PayerService
+from consilium.applications.claims.workflows.sync import SyncResult, catch_up
 from consilium.client import Session, Together, named_file
 from consilium.ledger.api import Refused
 
@@ -46,17 +46,17 @@ ClaimArgument = Annotated[
 
 
 @dataclass(frozen=True)
-class Office:
+class ClaimsContext:
     """An institution's session and its open claims database, synchronised with the ledger."""
 
     session: Session
-    book: Book
-    news: News
+    book: ClaimsDatabase
+    news: SyncResult
 
     @cached_property
-    def paying(self) -> Paying:
+    def paying(self) -> PayerService:
         """The payer's workflows."""
-        return Paying(self.session, self.book)
+        return PayerService(self.session, self.book)
 
     @cached_property
     def billing(self) -> Billing:
@@ -68,27 +68,27 @@ class Office:
         """Today's date in the local time zone."""
         return today(self.session)
 
-    async def seen(self, ids: Sequence[bytes]) -> list[Seen]:
+    async def seen(self, ids: Sequence[bytes]) -> list[ClaimStatus]:
         """Return the claims with these ids from the local database, each with its ledger state."""
         claims = [one for identifier in ids if (one := await self.book.claim(identifier)) is not None]
         states = await client.look(self.session, [one.id for one in claims])
-        return [Seen(*pair) for pair in zip(claims, states, strict=True)]
+        return [ClaimStatus(*pair) for pair in zip(claims, states, strict=True)]
 
-    async def claims(self, *, everything: bool = False) -> list[Seen]:
+    async def claims(self, *, everything: bool = False) -> list[ClaimStatus]:
         """Return the institution's open claims as payer and provider, oldest first, or all of them if `everything`."""
         ask = self.book.ids if everything else self.book.open_ids
         ids = [one for side in SIDES for one in await ask(side, self.session.identity)]
         found = await self.seen(list(dict.fromkeys(ids)))
         return [one for one in found if everything or not one.is_used_up]
 
-    async def appeal(self, seen: Seen) -> str | None:
+    async def appeal(self, seen: ClaimStatus) -> str | None:
         """Return the provider's reason for the open appeal, or None if there is none."""
         if seen.state is None or seen.state.appealed is None:
             return None
         view = await self.billing.view(seen.claim)
         return (await client.appeal_of(self.session, view, seen.claim.id)).reason
 
-    async def by_plan(self, seen: Seen) -> Reply | None:
+    async def by_plan(self, seen: ClaimStatus) -> Reply | None:
         """Return the plan's adjudication of a claim that awaits this payer, or None if there is none."""
         if not seen.waits or seen.claim.payer != self.session.identity:
             return None
@@ -125,13 +125,13 @@ def today(session: Session) -> date:
 
 
 @asynccontextmanager
-async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[Office]:
+async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[ClaimsContext]:
     """Open the institution's claims database and synchronise it with the ledger."""
-    async with Book(path or (folder_of(chosen) or Path()) / BOOK_FILE) as book:
+    async with ClaimsDatabase(path or (folder_of(chosen) or Path()) / BOOK_FILE) as book:
         yield await opened_with(session, book)
 
 
-async def opened_with(session: Session, book: Book) -> Office:
+async def opened_with(session: Session, book: ClaimsDatabase) -> ClaimsContext:
     """Resume interrupted submissions and synchronise an already open claims database with the ledger."""
     busy = Together(
         session.rpc,
@@ -143,7 +143,7 @@ async def opened_with(session: Session, book: Book) -> Office:
     )
     await book.require_owner(session.identity)
     await billing.finish(busy, book)
-    return Office(busy, book, await catch_up(busy, book))
+    return ClaimsContext(busy, book, await catch_up(busy, book))
 
 
 def file_or_name(text: str) -> Path | str:

@@ -61,7 +61,7 @@ async def figures(
     every node gets the same result.
     """
     found = await yearly.figures(session, payer or chosen.institution().identity, year)
-    value = {**yearly.made_from(found), "figures": [_plain(row) for row in found.rows]}
+    value = {**yearly.provenance_fields(found), "figures": [_plain(row) for row in found.rows]}
     if out is None:
         return Answer(value, _table(found))
     write_new(out, yearly.to_json(found) if out.suffix.casefold() == ".json" else yearly.to_csv(found))

@@ -48,7 +48,7 @@ _ID: Final = re.compile(r"[0-9a-f]{32}")
 _UNITS: Final = re.compile(r"[0-9]{1,6}(?:\.[0-9]{1,3})?")
 
 
-class Service(NamedTuple):
+class TypedService(NamedTuple):
     """A service entered on the command line. `asked` is the charge, or None to use the plan's price."""
 
     code: str
@@ -101,7 +101,7 @@ def claim(
     provider: bytes,
     cover: KnownCover,
     plan: Plan | None,
-    service: Service,
+    service: TypedService,
     *,
     today: date,
     use: Use = "claim",
@@ -157,7 +157,7 @@ def question(
     return found
 
 
-def onwards(before: KnownClaim, cover: KnownCover, today: date, number: str | None = None) -> Bill:
+def next_payer_claim(before: KnownClaim, cover: KnownCover, today: date, number: str | None = None) -> Bill:
     """Build the claim to the next payer for the same services, referring to the earlier payers' responses.
 
     Raises Refused `claims.nothing_asked`.
@@ -246,7 +246,7 @@ def _service(code: str, plan: Plan | None) -> tuple[str, str]:
     return name, "" if plan is None or place is None else plan.services[place].title
 
 
-def _sum(service: Service, name: str, plan: Plan | None) -> tuple[str, int]:
+def _sum(service: TypedService, name: str, plan: Plan | None) -> tuple[str, int]:
     """Return the currency and the charge in minor units, using the plan's price if no charge was given."""
     if service.asked is None:
         place = None if plan is None else plan.entry_for((name,))

@@ -28,7 +28,7 @@ from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.explanations import day_in_words
 from consilium.applications.claims.workflows import confirmations, patient_claims
-from consilium.applications.claims.workflows.patient_claims import Mine
+from consilium.applications.claims.workflows.patient_claims import PatientClaim
 from consilium.applications.claims.workflows.payer import SLIPS_OF_A_DAY
 from consilium.client import SECRET_MODE, Session, free_path, write_new
 from consilium.formats import encode_document as encoded
@@ -82,7 +82,7 @@ async def mine(
     if fhir is not None:
         write_new(fhir, _statements(found), SECRET_MODE)
     time_ms = await session.tip_ms()
-    told = [(one, _told(one, own.payer, time_ms)) for one in found]
+    told = [(one, _explanation(one, own.payer, time_ms)) for one in found]
     values = [
         {
             "claim": one.id.hex(),
@@ -98,13 +98,15 @@ async def mine(
     return Answer(values, "\n\n".join("\n".join(says) for _, says in told))
 
 
-def _told(one: Mine, payer: bytes, time_ms: int) -> list[str]:
+def _explanation(one: PatientClaim, payer: bytes, time_ms: int) -> list[str]:
     """Explain a claim to the patient in plain language, as a list of paragraphs."""
     provider, insurer = (_called(who) for who in (one.state.provider, payer))
     if one.bill is None:
         return [f"{provider} sent a claim, but its details are no longer available. Ask {provider} for them."]
     reply = None if one.reply is None else one.reply.reply
-    said = explanations.told(one.bill.bill, one.state, reply, time_ms, provider=provider, payer=insurer)
+    said = explanations.explain_claim(
+        one.bill.bill, one.state, reply, time_ms, provider=provider, payer=insurer
+    )
     return [one_line(paragraph) for paragraph in said]
 
 
@@ -113,7 +115,7 @@ def _called(who: bytes) -> str:
     return naming.current().called(who) or who.hex()
 
 
-def _statements(found: Sequence[Mine]) -> bytes:
+def _statements(found: Sequence[PatientClaim]) -> bytes:
     """Return a FHIR Bundle with an ExplanationOfBenefit for each adjudicated claim."""
     statements = [
         write_explanation(one.bill.bill, one.reply.reply)

@@ -26,22 +26,22 @@ from consilium.appkit import (
     variant,
 )
 from consilium.applications.claims.cli import batches, parsers, printout, tables
-from consilium.applications.claims.cli.batches import Outcome
-from consilium.applications.claims.cli.context import BookOption, Office, opened
-from consilium.applications.claims.cli.printout import Covered
+from consilium.applications.claims.cli.batches import ItemOutcome
+from consilium.applications.claims.cli.context import BookOption, ClaimsContext, opened
+from consilium.applications.claims.cli.printout import IssuedCard
 from consilium.applications.claims.contract import CLAIMS
 from consilium.applications.claims.errors import NO_PLAN
 from consilium.applications.claims.formats.fhir_coverages import cover_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.formats.fhir_payments import remittance_of
 from consilium.applications.claims.formats.fhir_responses import reply_of
-from consilium.applications.claims.formats.input_items import Parts
+from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, Cover, Remittance, Reply
 from consilium.applications.claims.model.plan_terms import read as read_plan
-from consilium.applications.claims.model.totals import counted_in
+from consilium.applications.claims.model.totals import formatted_amounts
 from consilium.applications.claims.plans import examples
 from consilium.applications.claims.store import KnownClaim, KnownPayment
-from consilium.applications.claims.workflows.payer import TOGETHER_MAX, Account, Due
+from consilium.applications.claims.workflows.payer import TOGETHER_MAX, Account, AmountDue
 from consilium.client import Session, free_path, published_documents as documents, read_given, write_new
 from consilium.contracts.api import DOCUMENT_BYTES_MAX, document_digest
 from consilium.formats import money
@@ -204,12 +204,12 @@ async def cover(
     """
     digest = None if plan is None else await _plan(session, plan)
     async with opened(session, chosen, book) as office:
-        covered: list[Covered] = []
+        covered: list[IssuedCard] = []
 
-        async def act(said: Cover) -> Outcome:
+        async def act(said: Cover) -> ItemOutcome:
             done = await _cover(office, said, patient, digest)
             covered.append(done)
-            return Outcome("", f"code for providers: {done.card.shown.code}", printout.value(done))
+            return ItemOutcome("", f"code for providers: {done.card.shown.code}", printout.value(done))
 
         if file is None:
             said = await _typed_cover(office, patient, name, first_day, last_day)
@@ -221,7 +221,7 @@ async def cover(
                     "cli.bad_value",
                     f"{file} already gives the names and dates: omit --name, --from and --until",
                 )
-            parts = Parts(read_given(file, TRANSFER_BYTES_MAX), cover_of, "Coverage")
+            parts = InputItems(read_given(file, TRANSFER_BYTES_MAX), cover_of, "Coverage")
             done = await batches.each_part(parts, act, lambda one: one.names)
             answer = batches.answer(done, "coverages")
             answer = answer if len(done) > 1 else printout.answer(covered[0])
@@ -230,7 +230,7 @@ async def cover(
     return answer
 
 
-async def _cover(office: Office, said: Cover, patient: bytes | None, plan: bytes | None) -> Covered:
+async def _cover(office: ClaimsContext, said: Cover, patient: bytes | None, plan: bytes | None) -> IssuedCard:
     """Create or update one coverage, keeping values that are not given.
 
     Raises Refused `cli.bad_value`, `identity.unknown`.
@@ -246,11 +246,15 @@ async def _cover(office: Office, said: Cover, patient: bytes | None, plan: bytes
     ):  # a mistyped id would cover a person whom no other payer knows
         await office.session.identity_of(person)
     card = await office.paying.cover(said, person, plan or (None if known is None else known.text.plan))
-    return Covered(card, said, person, naming.current().called(office.session.identity))
+    return IssuedCard(card, said, person, naming.current().called(office.session.identity))
 
 
 async def _typed_cover(
-    office: Office, patient: bytes | None, name: str | None, first_day: date | None, last_day: date | None
+    office: ClaimsContext,
+    patient: bytes | None,
+    name: str | None,
+    first_day: date | None,
+    last_day: date | None,
 ) -> Cover:
     """Build a coverage from command-line options, using the stored values as defaults."""
     if patient is None:
@@ -323,7 +327,7 @@ async def answer(
         if not claims:
             return Answer([], "No claims await a decision.")
 
-        async def act(claim: KnownClaim) -> Outcome:
+        async def act(claim: KnownClaim) -> ItemOutcome:
             if by_plan:
                 reply = await office.paying.decide(claim, reviewed=reviewed)
             else:
@@ -334,18 +338,20 @@ async def answer(
         return batches.answer(done, "claims")
 
 
-async def _answer_file(office: Office, file: Path) -> list[Outcome]:
-    parts = Parts(read_given(file, TRANSFER_BYTES_MAX), reply_of, "ClaimResponse", "ExplanationOfBenefit")
+async def _answer_file(office: ClaimsContext, file: Path) -> list[ItemOutcome]:
+    parts = InputItems(
+        read_given(file, TRANSFER_BYTES_MAX), reply_of, "ClaimResponse", "ExplanationOfBenefit"
+    )
     return await batches.each_part(parts, partial(_answer, office), lambda one: one.claim)
 
 
-async def _answer(office: Office, reply: Reply, claim: KnownClaim | None = None) -> Outcome:
+async def _answer(office: ClaimsContext, reply: Reply, claim: KnownClaim | None = None) -> ItemOutcome:
     known = await office.paying.answer(reply, claim)
     (state,) = await office.session.states(CLAIMS, [known.id])
-    seen = tables.Seen(known, state)
+    seen = tables.ClaimStatus(known, state)
     time_ms = await office.session.tip_ms()
     said = f"{tables.called(known)}: {tables.summary(seen, time_ms)}"
-    return Outcome(tables.called(known), said, tables.value(seen, time_ms))
+    return ItemOutcome(tables.called(known), said, tables.value(seen, time_ms))
 
 
 # --- payments -------------------------------------------------------------------------------------------------------
@@ -386,13 +392,13 @@ async def pay(
         raise Refused("cli.bad_value", "give a file, or --all")
     async with opened(session, chosen, book) as office:
         if file is not None:
-            parts = Parts(read_given(file, TRANSFER_BYTES_MAX), remittance_of, "PaymentReconciliation")
+            parts = InputItems(read_given(file, TRANSFER_BYTES_MAX), remittance_of, "PaymentReconciliation")
             done = await batches.each_part(
                 parts, partial(_pay_document, office, source), lambda one: one.payer
             )
             return batches.answer(done, "payments")
         due = await office.paying.due()
-        groups: defaultdict[tuple[bytes, str], list[Due]] = defaultdict(list)
+        groups: defaultdict[tuple[bytes, str], list[AmountDue]] = defaultdict(list)
         for one in due:
             groups[one.claim.provider, one.claim.text.bill.currency].append(one)
         chosen_ones = [
@@ -410,26 +416,26 @@ async def pay(
         return batches.answer(done, "payments")
 
 
-async def _pay_document(office: Office, source: str | None, remittance: Remittance) -> Outcome:
+async def _pay_document(office: ClaimsContext, source: str | None, remittance: Remittance) -> ItemOutcome:
     claims = [await office.paying.paid_for(part) for part in remittance.parts]
     account = None if source is None else await _account(office.session, source, claims[0].provider)
-    with counted_in(remittance.currency):
+    with formatted_amounts(remittance.currency):
         paid = await office.paying.pay(remittance, account)
     return _paid((remittance.names or ("",))[0].rpartition("|")[2], paid, is_outside=False)
 
 
-def _paid(called: str, payments: list[KnownPayment], *, is_outside: bool) -> Outcome:
+def _paid(called: str, payments: list[KnownPayment], *, is_outside: bool) -> ItemOutcome:
     value = {"payments": [tables.payment_value(one, {}) for one in payments]}
     said = "; ".join(map(tables.paid, payments))
     if is_outside and any(one.text.remittance.total > 0 for one in payments):
         said += ". No money moved on the ledger: make the transfer and quote the payment id."
-    return Outcome(called, said, value)
+    return ItemOutcome(called, said, value)
 
 
-async def _pay_due(office: Office, source: str | None, due: list[Due]) -> Outcome:
+async def _pay_due(office: ClaimsContext, source: str | None, due: list[AmountDue]) -> ItemOutcome:
     provider = due[0].claim.provider
     account = None if source is None else await _account(office.session, source, provider)
-    with counted_in(due[0].claim.text.bill.currency):
+    with formatted_amounts(due[0].claim.text.bill.currency):
         paid = await office.paying.pay_due(due, account)
     return _paid(provider.hex(), paid, is_outside=account is None)
 

@@ -31,7 +31,7 @@ from consilium.applications.claims.errors import UNKNOWN_CARD
 from consilium.applications.claims.formats.fhir_payer_transfer import read_bundle
 from consilium.applications.claims.model import archive
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.store import Book, KnownCover
+from consilium.applications.claims.store import ClaimsDatabase, KnownCover
 from consilium.applications.claims.workflows import payer_transfer
 from consilium.client import SECRET_MODE, Session, free_path, read_given, write_new
 from consilium.ledger.api import RECEIPT_BYTES_MAX
@@ -206,7 +206,7 @@ async def check_copy(session: Session, file: File) -> Answer:
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-async def _cover(book: Book, text: str) -> KnownCover:
+async def _cover(book: ClaimsDatabase, text: str) -> KnownCover:
     """Look up a coverage by its identifier. Raises Refused `claims.unknown_card`."""
     found = await book.covers((text, text.replace("/", "|"), f"Coverage|{text}"))
     if len(found) != 1:

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from rich.console import Group
 
 from consilium.appkit import Answer, qr
-from consilium.applications.claims.cli.tables import Json, Told
+from consilium.applications.claims.cli.tables import Json, WrappedSentence
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model.cards import LINK, Card
 from consilium.applications.claims.model.documents import Cover
@@ -44,7 +44,7 @@ _CARD: Final = """<section>
 </section>"""
 
 
-class Covered(NamedTuple):
+class IssuedCard(NamedTuple):
     """A member card with its coverage and patient. `payer` is the payer's display name."""
 
     card: Card
@@ -73,7 +73,7 @@ class Covered(NamedTuple):
         return f"It is valid{begins}{ends}."
 
 
-def value(covered: Covered) -> Json:
+def value(covered: IssuedCard) -> Json:
     """Return the card as JSON fields."""
     card, cover = covered.card, covered.cover
     return {
@@ -88,18 +88,18 @@ def value(covered: Covered) -> Json:
     }
 
 
-def answer(covered: Covered) -> Answer:
+def answer(covered: IssuedCard) -> Answer:
     """Format the card as text with a QR code, and as JSON."""
     shown = Group(
-        Told(f"Member card for {covered.name}. {covered.period}"),
+        WrappedSentence(f"Member card for {covered.name}. {covered.period}"),
         qr.shown(covered.link),
-        Told(f"Code to show to providers: {covered.card.shown.code}"),
-        Told(f"Private code for the patient only: {covered.card.code}"),
+        WrappedSentence(f"Code to show to providers: {covered.card.shown.code}"),
+        WrappedSentence(f"Private code for the patient only: {covered.card.code}"),
     )
     return Answer(value(covered), shown)
 
 
-def write(path: Path, covered: Sequence[Covered]) -> None:
+def write(path: Path, covered: Sequence[IssuedCard]) -> None:
     """Write the cards to a printable HTML page. Raises Refused `cli.unwritable`."""
     cards = "\n".join(
         _CARD.format(

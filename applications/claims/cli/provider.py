@@ -26,21 +26,25 @@ from consilium.appkit import (
 )
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import batches, context, parsers, tables
-from consilium.applications.claims.cli.batches import Outcome
-from consilium.applications.claims.cli.context import BookOption, ClaimArgument, Office, opened
+from consilium.applications.claims.cli.batches import ItemOutcome
+from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, opened
 from consilium.applications.claims.contract import CLAIMS, Use
 from consilium.applications.claims.errors import UNKNOWN_CARD
 from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
-from consilium.applications.claims.formats.input_items import Parts
+from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, Bill, Names
 from consilium.applications.claims.model.explanations import day_in_words
 from consilium.applications.claims.store import KnownClaim, KnownCover
 from consilium.applications.claims.workflows import confirmations, eligibility
 from consilium.applications.claims.workflows.billing import used_on
-from consilium.applications.claims.workflows.confirmations import SLIP_BYTES_MAX, Handed
-from consilium.applications.claims.workflows.coverage_match import as_payer_names, called as called_in, meant
+from consilium.applications.claims.workflows.confirmations import SLIP_BYTES_MAX, ConfirmationFile
+from consilium.applications.claims.workflows.coverage_match import (
+    as_payer_names,
+    called as called_in,
+    match_coverage,
+)
 from consilium.client import Session, read_given, write_new
 from consilium.ledger.api import Refused
 
@@ -121,7 +125,7 @@ async def card(
     )
 
 
-async def _take(office: Office, look: bytes, called: Names = ()) -> KnownCover:
+async def _take(office: ClaimsContext, look: bytes, called: Names = ()) -> KnownCover:
     known = await office.book.cover(look)
     shown = await client.payer_of(office.session, look) if known is None else known.view
     return await office.billing.take(shown, called)
@@ -201,15 +205,15 @@ async def eligible(
     return tables.eligible(found)
 
 
-async def _named(office: Office, bill: Bill) -> KnownCover | None:
+async def _named(office: ClaimsContext, bill: Bill) -> KnownCover | None:
     """Return the latest version of the coverage that a document refers to, or None if it is unknown."""
     about = await office.book.about(bill, office.session.identity)
     if not about.covers:
         return None
-    return await office.billing.take(meant(about.covers, about.linked, bill).view)
+    return await office.billing.take(match_coverage(about.covers, about.linked, bill).view)
 
 
-async def _shown(office: Office, card: str | None) -> KnownCover:
+async def _shown(office: ClaimsContext, card: str | None) -> KnownCover:
     return await _take(office, context.shown_card(context.asked_card(card)))
 
 
@@ -296,14 +300,14 @@ async def submit(
     look = context.shown_card(card) if card is not None else None if handed is None else handed.look
     async with opened(session, chosen, book) as office:
         if isinstance(what, Path):
-            parts = Parts(read_given(what, TRANSFER_BYTES_MAX), bill_of, "Claim")
+            parts = InputItems(read_given(what, TRANSFER_BYTES_MAX), bill_of, "Claim")
             if (look is not None or handed is not None) and len(parts.all) > 1:
                 raise Refused(
                     "cli.bad_value",
                     f"{what} has {len(parts.all)} claims, but --card and --slip apply to only one",
                 )
 
-            async def act(bill: Bill) -> Outcome:
+            async def act(bill: Bill) -> ItemOutcome:
                 if look is not None:
                     await _take(office, look, called_in(bill))
                 return await _send(office, bill, handed)
@@ -313,13 +317,13 @@ async def submit(
             look = context.shown_card(context.asked_card(None))
         known = await _take(office, look)
         if what is not None:
-            bill = parsers.onwards(await office.claim(what), known, office.today, options.number)
+            bill = parsers.next_payer_claim(await office.claim(what), known, office.today, options.number)
         else:
             bill = await _typed(office, known, options)
         return batches.answer([await _send(office, bill, handed)], "claims")
 
 
-async def _typed(office: Office, known: KnownCover, options: Asked) -> Bill:
+async def _typed(office: ClaimsContext, known: KnownCover, options: Asked) -> Bill:
     """Build a claim for one service from the options.
 
     Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`.
@@ -331,7 +335,7 @@ async def _typed(office: Office, known: KnownCover, options: Asked) -> Bill:
         office.session.identity,
         known,
         await office.billing.plans.on(known.text.plan, day),
-        parsers.Service(options.service, options.units, day, options.asked),
+        parsers.TypedService(options.service, options.units, day, options.asked),
         today=office.today,
         use=options.use,
         number=options.number,
@@ -339,7 +343,7 @@ async def _typed(office: Office, known: KnownCover, options: Asked) -> Bill:
     )
 
 
-async def _send(office: Office, bill: Bill, handed: Handed | None) -> Outcome:
+async def _send(office: ClaimsContext, bill: Bill, handed: ConfirmationFile | None) -> ItemOutcome:
     """Submit one claim. A claim that is marked as cancelled voids the claim that was submitted earlier."""
     if bill.cancelled:
         about = await office.book.about(bill, office.session.identity)
@@ -350,12 +354,12 @@ async def _send(office: Office, bill: Bill, handed: Handed | None) -> Outcome:
     else:
         known = await office.billing.submit(bill, handed=None if handed is None else handed.act)
     (state,) = await office.session.states(CLAIMS, [known.id])
-    seen, time_ms = tables.Seen(known, state), await office.session.tip_ms()
+    seen, time_ms = tables.ClaimStatus(known, state), await office.session.tip_ms()
     said = f"{tables.called(known)}: {tables.summary(seen, time_ms)}"
-    return Outcome(tables.called(known), said, tables.value(seen, time_ms))
+    return ItemOutcome(tables.called(known), said, tables.value(seen, time_ms))
 
 
-async def _take_back(office: Office, known: KnownClaim) -> None:
+async def _take_back(office: ClaimsContext, known: KnownClaim) -> None:
     """Void a claim unless it is already voided."""
     (state,) = await office.session.states(CLAIMS, [known.id])
     if state is None or state.state != "voided":

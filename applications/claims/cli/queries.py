@@ -11,8 +11,8 @@ import typer
 from consilium.appkit import Answer, Node, anybody, argument, example, group, option, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import tables
-from consilium.applications.claims.cli.context import BookOption, ClaimArgument, Office, opened
-from consilium.applications.claims.cli.tables import Seen
+from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, opened
+from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import CLEARED_MAX
 from consilium.applications.claims.errors import UNKNOWN_PAYMENT
 from consilium.applications.claims.formats.fhir_export import write_remittance, write_reply
@@ -65,7 +65,7 @@ async def list_(
         return tables.listed(found, session.identity, time_ms, await office.book.unread())
 
 
-def _write(folder: Path, found: Sequence[Seen], payments: Sequence[KnownPayment], who: bytes) -> None:
+def _write(folder: Path, found: Sequence[ClaimStatus], payments: Sequence[KnownPayment], who: bytes) -> None:
     """Write each document from the other party to its own file. A revised response gets a new file."""
     private_folder(folder)
     documents = {f"payment-{one.id.hex()}": write_remittance(one.text.remittance) for one in payments}
@@ -142,7 +142,7 @@ async def remittance(
     return tables.payment(known, claims)
 
 
-async def _payment(office: Office, typed: str) -> KnownPayment:
+async def _payment(office: ClaimsContext, typed: str) -> KnownPayment:
     """Look up a payment by number or id prefix. Raises Refused `claims.unknown_payment`."""
     digits = typed.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
     found = [

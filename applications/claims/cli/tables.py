@@ -25,7 +25,7 @@ from consilium.ledger.api import Refused
 Json = dict[str, Any]
 
 
-class Seen(NamedTuple):
+class ClaimStatus(NamedTuple):
     """A claim with its ledger state. The state is None if the claim has been cleared from the ledger."""
 
     claim: KnownClaim
@@ -55,7 +55,7 @@ class Seen(NamedTuple):
         )
 
 
-def value(seen: Seen, time_ms: int) -> Json:
+def value(seen: ClaimStatus, time_ms: int) -> Json:
     """Return a claim as JSON fields. Amounts have all of their currency's decimal places."""
     claim, state = seen
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
@@ -84,7 +84,7 @@ def value(seen: Seen, time_ms: int) -> Json:
     }
 
 
-def listed(found: Sequence[Seen], who: bytes, time_ms: int, unread: Mapping[bytes, Refused]) -> Answer:
+def listed(found: Sequence[ClaimStatus], who: bytes, time_ms: int, unread: Mapping[bytes, Refused]) -> Answer:
     """Format an institution's claims, overdue ones first, followed by any that could not be read."""
     ordered = sorted(found, key=lambda one: not one.is_overdue(time_ms))
     rows = [
@@ -99,7 +99,7 @@ def listed(found: Sequence[Seen], who: bytes, time_ms: int, unread: Mapping[byte
     ]
     late = sum(one.is_overdue(time_ms) for one in found)
     title = plural(len(rows), "claim") + (f", {late} overdue" if late else "")
-    shown: list[RenderableType] = [_table(title, rows) if rows else Told("No claims.")]
+    shown: list[RenderableType] = [_table(title, rows) if rows else WrappedSentence("No claims.")]
     if unread:
         why = [(one.hex(), f"{refusal.code}: {refusal.words}") for one, refusal in unread.items()]
         shown.append(table("Could not be read (retried on each run)", ("what", "why"), why))
@@ -113,7 +113,7 @@ def _table(title: str, rows: Sequence[tuple[str, ...]]) -> RenderableType:
     return table(title, ("claim", "patient", "with", "status", "id"), rows)
 
 
-def summary(seen: Seen, time_ms: int) -> str:
+def summary(seen: ClaimStatus, time_ms: int) -> str:
     """Summarise a claim's services and status in one line."""
     claim, state = seen
     if state is None:
@@ -129,7 +129,7 @@ def summary(seen: Seen, time_ms: int) -> str:
 # --- one claim ------------------------------------------------------------------------------------------------------
 
 
-def shown(seen: Seen, time_ms: int, appeal: str | None, by_plan: Reply | None) -> Answer:
+def shown(seen: ClaimStatus, time_ms: int, appeal: str | None, by_plan: Reply | None) -> Answer:
     """Format a claim in full. A payer also sees the plan's adjudication of an undecided claim."""
     claim = seen.claim
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
@@ -162,10 +162,10 @@ def shown(seen: Seen, time_ms: int, appeal: str | None, by_plan: Reply | None) -
     ]
     columns = ("service", "day", "billed", "accepted", "payer pays", "patient pays", "why")
     said = [f"Claim {called(claim)}: {summary(seen, time_ms)}.", *_notes(found, seen)]
-    return Answer(found, Group(table(title, columns, rows), *map(Told, said)))
+    return Answer(found, Group(table(title, columns, rows), *map(WrappedSentence, said)))
 
 
-def _notes(found: Json, seen: Seen) -> Iterator[str]:
+def _notes(found: Json, seen: ClaimStatus) -> Iterator[str]:
     yield from found["reasons"]
     if found["authorisation"]:
         yield f"The authorisation number is {found['authorisation']}."
@@ -291,7 +291,8 @@ def payment(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Answer:
     rows = [(one["number"] or one["claim"] or "", one["amount"]) for one in found["parts"]]
     title = f"{found['payer']} paid {found['provider']} {_sum(paid)} for"
     return Answer(
-        found, Group(table(title, ("claim", "amount"), rows), Told(f"Its id is {found['payment']}."))
+        found,
+        Group(table(title, ("claim", "amount"), rows), WrappedSentence(f"Its id is {found['payment']}.")),
     )
 
 
@@ -341,7 +342,7 @@ def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) 
     return output.table(called, columns, [[one_line(str(cell)) for cell in row] for row in rows])
 
 
-class Told:
+class WrappedSentence:
     """A plain-text sentence to print with a table. It shows names in place of ids and wraps at word boundaries."""
 
     def __init__(self, text: str) -> None:

@@ -55,7 +55,7 @@ def write_explanation(bill: Bill, reply: Reply) -> bytes:
 
     It uses the claim's number if the payer gave none.
     """
-    if came_as("ExplanationOfBenefit", reply.document):
+    if contains_resource("ExplanationOfBenefit", reply.document):
         return reply.document
     claim = original(bill)
     known = _taken_over(claim, "Claim", "ExplanationOfBenefit")
@@ -105,7 +105,7 @@ def original(bill: Bill) -> Json:
     return next((one.found.value for one in found if same(one.names(), bill.names)), {})
 
 
-def came_as(kind: str, document: bytes) -> bool:
+def contains_resource(kind: str, document: bytes) -> bool:
     """Return whether the document contains a resource of this type."""
     try:
         return bool(document) and bool(Source(document).resources(kind))

@@ -17,7 +17,11 @@ from typing import Any, Final
 
 from consilium.applications.claims.formats import fhir_builders as write
 from consilium.applications.claims.formats.fhir_builders import HL7
-from consilium.applications.claims.formats.fhir_explanation import came_as, original, write_explanation
+from consilium.applications.claims.formats.fhir_explanation import (
+    contains_resource,
+    original,
+    write_explanation,
+)
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.documents import Bill, Cover, Decided, Paid, Remittance, Reply
 from consilium.formats import Json, coded, encode_document as encoded, identity, lean
@@ -31,7 +35,7 @@ ACTIONS: Final = "https://codesystem.x12.org/005010/306"
 
 def write_reply(bill: Bill, reply: Reply) -> bytes:
     """Return the ClaimResponse for a claim or a prior authorisation request."""
-    if came_as("ClaimResponse", reply.document):
+    if contains_resource("ClaimResponse", reply.document):
         return reply.document
     is_request = reply.use != "claim"
     billed = [one for one in reply.lines if one.number]

@@ -31,14 +31,14 @@ OF_OTHERS: Final = frozenset({"implicitRules", "insurance", "related"})
 """The elements of a Claim that are dropped because they lead to other coverages and claims."""
 
 
-class Answered(NamedTuple):
+class AdjudicatedClaim(NamedTuple):
     """A claim or prior authorisation request with the payer's response."""
 
     bill: Bill
     reply: Reply
 
 
-def write_bundle(cover: Cover, answered: Iterable[Answered]) -> bytes:
+def write_bundle(cover: Cover, answered: Iterable[AdjudicatedClaim]) -> bytes:
     """Build the transfer Bundle, without the amounts that the payer or the patient paid."""
     about = _address()
     entries = [(about, write_cover(replace(cover, document=b"")))]
@@ -52,14 +52,14 @@ def write_bundle(cover: Cover, answered: Iterable[Answered]) -> bytes:
     return encoded({"resourceType": "Bundle", "type": "collection", "entry": listed})
 
 
-def read_bundle(raw: bytes) -> list[Answered]:
+def read_bundle(raw: bytes) -> list[AdjudicatedClaim]:
     """Return the claims in a transfer Bundle with their responses. Raises Refused as `fhir.read_bills` does."""
     bills = {name: one for one in fhir.read_bills(raw) for name in one.names}
     pairs = [
         (next((bills[name] for name in one.claim if name in bills), None), one)
         for one in fhir.read_replies(raw)
     ]
-    return [Answered(bill, reply) for bill, reply in pairs if bill is not None]
+    return [AdjudicatedClaim(bill, reply) for bill, reply in pairs if bill is not None]
 
 
 # --- internals --------------------------------------------------------------------------------------------------------

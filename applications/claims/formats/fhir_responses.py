@@ -53,7 +53,7 @@ _UNITS: Final = frozenset({"allowedunits", "authorised", "authorized"})
 
 
 @dataclass(slots=True)
-class _Said:
+class _Adjudications:
     """The combined content of the adjudications of one claim, line or detail."""
 
     sums: dict[str, int] = field(default_factory=dict)
@@ -80,8 +80,8 @@ class _Said:
 def reply_of(resource: Resource) -> Reply:
     """Parse a ClaimResponse or an ExplanationOfBenefit."""
     said = resource.said
-    whole = _said(resource, said["adjudication"])
-    whole.sums |= _said(resource, said["total"]).sums
+    whole = _read_adjudications(resource, said["adjudication"])
+    whole.sums |= _read_adjudications(resource, said["total"]).sums
     answers = _answers(resource)
     lines = tuple(line for _, line in answers)
     paid, payment = _in_all(whole, lines, "paid"), resource.sum(said["payment"]["amount"])
@@ -124,7 +124,7 @@ def _claim(resource: Resource) -> Names:
 
 
 def _outcome(
-    said: Member, whole: _Said, answers: Sequence[tuple[_Said, Decided]]
+    said: Member, whole: _Adjudications, answers: Sequence[tuple[_Adjudications, Decided]]
 ) -> Literal["denied", "failed", "granted", "pended"]:
     match said["outcome"].word(OUTCOMES):
         case "error":
@@ -140,7 +140,7 @@ def _outcome(
     return "denied" if (all(decided) if decided else whole.is_denied()) else "granted"
 
 
-def _in_all(whole: _Said, lines: Iterable[Decided], name: str) -> int | None:
+def _in_all(whole: _Adjudications, lines: Iterable[Decided], name: str) -> int | None:
     """Return the stated total, or else the sum of the lines, or None if neither is known."""
     total = _sum(whole, name)
     if total is not None:
@@ -153,7 +153,7 @@ def _in_all(whole: _Said, lines: Iterable[Decided], name: str) -> int | None:
     return sum(known)
 
 
-def _sum(said: _Said, name: str) -> int | None:
+def _sum(said: _Adjudications, name: str) -> int | None:
     """Return one amount. If no benefit is stated, use what was paid to the provider and the patient."""
     return said.sums.get(name, said.sums.get("handed") if name == "paid" else None)
 
@@ -175,7 +175,7 @@ def _errors(said: Member) -> list[str]:
 # --- lines ----------------------------------------------------------------------------------------------------------
 
 
-def _answers(resource: Resource) -> list[tuple[_Said, Decided]]:
+def _answers(resource: Resource) -> list[tuple[_Adjudications, Decided]]:
     """Parse the adjudication of each billed line and of each line that the payer added."""
     items, added = list(resource.said["item"]), list(resource.said["addItem"])
     if len(items) + len(added) > ANSWERED_MAX:
@@ -191,13 +191,13 @@ def _answers(resource: Resource) -> list[tuple[_Said, Decided]]:
 
 def _answer(
     resource: Resource, item: Member, place: int, notes: Mapping[str, str], moved: Collection[str] | None
-) -> tuple[_Said, Decided]:
+) -> tuple[_Adjudications, Decided]:
     """Parse the adjudication of one line.
 
     `place` is the default sequence number, or 0 for an added line. `moved` holds the numbers of replaced lines, and
     is None for a detail.
     """
-    said = _said(resource, item["adjudication"])
+    said = _read_adjudications(resource, item["adjudication"])
     _review(said, item)
     parts = [*item["detail"], *item["subDetail"]]
     if len(parts) > LINES_MAX:
@@ -235,9 +235,9 @@ def _number(item: Member, place: int) -> int:
     return next((one.whole(SEQUENCE_MAX) for name in SEQUENCES if (one := item[name])), 0) or place
 
 
-def _said(resource: Resource, adjudications: Member) -> _Said:
+def _read_adjudications(resource: Resource, adjudications: Member) -> _Adjudications:
     """Combine a list of adjudications or totals."""
-    found = _Said()
+    found = _Adjudications()
     for one in adjudications:
         category, amount = words(one["category"]), resource.sum(one["amount"])
         for name in {_SUMS[word] for word in category if word in _SUMS} if amount is not None else ():
@@ -255,7 +255,7 @@ def _said(resource: Resource, adjudications: Member) -> _Said:
     return found
 
 
-def _review(found: _Said, member: Member) -> None:
+def _review(found: _Adjudications, member: Member) -> None:
     """Merge the decision from the Da Vinci PAS reviewAction extension into `found`."""
     for review in member.extensions("extension-reviewAction"):
         for one in review["extension"]:

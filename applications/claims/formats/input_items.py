@@ -22,7 +22,7 @@ class Part(NamedTuple, Generic[_T]):
     said: _T | Refused
 
 
-class Parts(Generic[_T]):
+class InputItems(Generic[_T]):
     """The resources of the given types in a file.
 
     Raises Refused `claims.bad_document` if there are none, `bundle.*`.

@@ -50,7 +50,7 @@ class Used(codec.Wire, frozen=True):
     patient_pays: Sum
 
 
-class Spent:
+class PlanAccumulators:
     """The accumulators for a plan's limits: out-of-pocket spending, deductible, units and dates of service."""
 
     def __init__(self, plan: Plan, before: Iterable[Used] = ()) -> None:
@@ -151,7 +151,14 @@ def decide(
     if fault is not None:
         return _reply(plan, bill, cover, "failed", (), (fault.name,))
     case = _Case(
-        plan, cover, bill, Spent(plan, before), earlier, evidence, handed_in or bill.written, reviewed
+        plan,
+        cover,
+        bill,
+        PlanAccumulators(plan, before),
+        earlier,
+        evidence,
+        handed_in or bill.written,
+        reviewed,
     )
     lines = tuple(case.answer(line) for line in bill.lines)
     if all(one.denied for one in lines):
@@ -217,7 +224,7 @@ class _Case:
     plan: Plan
     cover: Cover
     bill: Bill
-    spent: Spent
+    spent: PlanAccumulators
     earlier: Sequence[Reply]
     evidence: str
     handed_in: date | None

@@ -18,7 +18,7 @@ from consilium.applications.claims import contract
 from consilium.applications.claims.contract import CLAIMS, SETTLED, UNKNOWN, Claim
 from consilium.applications.claims.errors import OTHER_COPY
 from consilium.applications.claims.model import private_data
-from consilium.applications.claims.model.cards import View
+from consilium.applications.claims.model.cards import ProviderView
 from consilium.applications.claims.model.private_data import AppealText, BillText, SignedReply
 from consilium.client import LETTER_BYTES_MAX, Session, letter_digest, private_data as letters
 from consilium.contracts.api import LetterKind
@@ -40,7 +40,7 @@ class Copy(codec.Wire, frozen=True):
     appeal: Annotated[bytes, msgspec.Meta(max_length=LETTER_BYTES_MAX)] | None
 
 
-class Known(NamedTuple):
+class VerifiedArchive(NamedTuple):
     """The verified and decrypted content of an archive, with the claim's final state."""
 
     state: Claim
@@ -49,7 +49,7 @@ class Known(NamedTuple):
     appeal: AppealText | None
 
 
-async def keep(session: Session, view: View, claim: bytes) -> bytes:
+async def keep(session: Session, view: ProviderView, claim: bytes) -> bytes:
     """Return an archive of the claim's current state. Raises Refused `claims.unknown`, `letters.*`."""
     state = await session.state(CLAIMS, claim)
     if state is None:
@@ -73,7 +73,7 @@ async def proof(session: Session, claim: bytes) -> bytes:
     return await session.rpc.state_receipt((CLAIMS if stands else SETTLED).key(claim))
 
 
-def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> Known:
+def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> VerifiedArchive:
     """Verify an archive against a receipt, using only the genesis document, and decrypt it.
 
     Raises Refused `claims.other_copy`, `codec.*`, `receipt.*`.
@@ -92,7 +92,7 @@ def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> Known:
     texts = ((kept.text, kept.state.text), (kept.reply, kept.state.reply), (kept.appeal, kept.state.appeal))
     if any((None if text is None else letter_digest(text)) != digest for text, digest in texts):
         raise OTHER_COPY("a document does not match its digest in the claim")
-    return Known(
+    return VerifiedArchive(
         kept.state,
         _opened(kept.key, kept.text[private_data.HINT_BYTES :], BillText),
         None if kept.reply is None else _opened(kept.key, kept.reply, SignedReply),

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from consilium.applications.claims.model.documents import Bill, Decided, Names, Reply
 
 
-class Service(NamedTuple):
+class AuthorisedService(NamedTuple):
     """An authorised service. The ledger identifies it by its index in the list of authorised services."""
 
     names: Names
@@ -22,7 +22,7 @@ class Service(NamedTuple):
     last_day: date | None
 
 
-def services(bill: Bill, reply: Reply) -> list[Service]:
+def services(bill: Bill, reply: Reply) -> list[AuthorisedService]:
     """Return the authorised services in the order of the payer's response."""
     if reply.outcome != "granted":
         return []
@@ -32,7 +32,7 @@ def services(bill: Bill, reply: Reply) -> list[Service]:
         line = asked[one.number]
         units = math.ceil(line.units if one.units is None else one.units)
         first, last = one.first_day or reply.first_day, one.last_day or reply.last_day
-        found.append(Service(line.service, units, first, last))
+        found.append(AuthorisedService(line.service, units, first, last))
     return found
 
 

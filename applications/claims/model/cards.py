@@ -44,7 +44,7 @@ _CLAIM_TEXT: Final = Tag("consilium/claims/claim-text/1")
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Shown:
+class PresentedCard:
     """The part of a member card that a patient shows to providers: the payer, and `look`, which identifies the
     coverage.
     """
@@ -70,7 +70,7 @@ class Shown:
         """The provider-facing code, as a person reads and types it."""
         return secret_codes.write(secret_codes.COVERAGE, self.look)
 
-    def to(self, provider: Wallet, point: bytes) -> View:
+    def to(self, provider: Wallet, point: bytes) -> ProviderView:
         """Derive a provider's view from its wallet and the card's public `point`.
 
         Raises Refused `sealing.bad_point`.
@@ -82,7 +82,7 @@ class Shown:
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class View(Shown):
+class ProviderView(PresentedCard):
     """One provider's view of a card. Its claims' ids and keys derive from the shared secret `own` and its `point`."""
 
     own: bytes
@@ -116,9 +116,9 @@ class Card:
     secret: bytes
 
     @property
-    def shown(self) -> Shown:
+    def shown(self) -> PresentedCard:
         """The part of the card that the patient shows to providers."""
-        return Shown(self.payer, self.look)
+        return PresentedCard(self.payer, self.look)
 
     @property
     def look(self) -> bytes:
@@ -136,7 +136,7 @@ class Card:
         """The patient's private code, which must not be shown to anyone."""
         return secret_codes.write(secret_codes.COVERAGE, self.secret)
 
-    def at(self, provider_point: bytes) -> View:
+    def at(self, provider_point: bytes) -> ProviderView:
         """Derive a provider's view from its public point on the ledger. Raises Refused `sealing.bad_point`."""
         return _view(self.shown, group.multiply(self._scalar, provider_point), provider_point)
 
@@ -182,6 +182,6 @@ def is_whole(secret: bytes) -> bool:
     return bool(secret[0] & _WHOLE)
 
 
-def _view(shown: Shown, power: bytes, provider_point: bytes) -> View:
+def _view(shown: PresentedCard, power: bytes, provider_point: bytes) -> ProviderView:
     own = _PROVIDER.digest(shown.look, power)[:SECRET_BYTES]
-    return View(shown.payer, shown.look, own, provider_point)
+    return ProviderView(shown.payer, shown.look, own, provider_point)

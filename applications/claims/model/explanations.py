@@ -40,7 +40,7 @@ _MONTHS: Final = (
 _PARTY: Final = re.compile(r"\b[Tt]he (payer|provider)\b")
 
 
-def told(
+def explain_claim(
     bill: Bill,
     state: Claim,
     reply: Reply | None,
@@ -55,14 +55,14 @@ def told(
 
     `provider` and `payer` are display names, and `zone` is the patient's time zone.
     """
-    return tuple(_Story(bill, state, reply, time_ms, provider, payer, zone).paragraphs())
+    return tuple(_Explanation(bill, state, reply, time_ms, provider, payer, zone).paragraphs())
 
 
 def summary(bill: Bill, state: Claim, reply: Reply | None, time_ms: int, *, zone: tzinfo = UTC) -> str:
     """Summarise a claim's services, total and status in one line."""
     services = list(dict.fromkeys(called(line) for line in bill.lines))
     more = f" and {len(services) - SERVICES_MAX} more" if len(services) > SERVICES_MAX else ""
-    story = _Story(bill, state, reply, time_ms, "", "", zone)
+    story = _Explanation(bill, state, reply, time_ms, "", "", zone)
     return f"{', '.join(services[:SERVICES_MAX]) or 'no service'}{more}, {story.sum(bill.total)}: {story.became()}"
 
 
@@ -83,7 +83,7 @@ def day_in_words(day: date) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class _Story:
+class _Explanation:
     """Builds the explanation of one claim at a given time."""
 
     bill: Bill

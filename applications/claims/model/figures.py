@@ -196,7 +196,7 @@ def rows_of(requests: Iterable[Request], until_ms: int) -> Iterable[Row]:
 # --- files ------------------------------------------------------------------------------------------------------------
 
 
-def made_from(found: Figures) -> dict[str, Any]:
+def provenance_fields(found: Figures) -> dict[str, Any]:
     """Return the provenance fields of a metrics file.
 
     Ids have a prefix so that spreadsheets do not read them as numbers.
@@ -213,7 +213,7 @@ def made_from(found: Figures) -> dict[str, Any]:
 
 def to_csv(found: Figures) -> bytes:
     """Return the metrics as CSV (RFC 4180, UTF-8), with the provenance on each row. No cell is a formula."""
-    about = made_from(found)
+    about = provenance_fields(found)
     rows = ((*astuple(row), *about.values()) for row in found.rows)
     return csv_writer.write([(*Row.__struct_fields__, *about), *rows])
 
@@ -221,7 +221,7 @@ def to_csv(found: Figures) -> bytes:
 def to_json(found: Figures) -> bytes:
     """Return the metrics as a JSON object with the provenance fields and a `figures` list."""
     rows = [{name: _plain(one) for name, one in asdict(row).items() if one is not None} for row in found.rows]
-    return json.dumps({**made_from(found), "figures": rows}, indent=1).encode() + b"\n"
+    return json.dumps({**provenance_fields(found), "figures": rows}, indent=1).encode() + b"\n"
 
 
 async def differing(session: Session, raw: bytes) -> list[str]:
@@ -241,7 +241,7 @@ async def differing(session: Session, raw: bytes) -> list[str]:
     right = {(row.requests, row.figure): _texts(asdict(row)) for row in found.rows}
     told = [
         f"{name} is {about.get(name, 'missing')}, and should be {value}"
-        for name, value in _texts(made_from(found)).items()
+        for name, value in _texts(provenance_fields(found)).items()
         if about.get(name) != value
     ]
     for place in dict.fromkeys((*right, *published)):

@@ -45,7 +45,7 @@ def marked(wallet: Wallet, chain_id: bytes, person: bytes, bill: Bill) -> tuple[
 
     Raises Refused `claims.too_many_lines`.
     """
-    every, found = _said(chain_id, person, bill), []
+    every, found = _nullifier_inputs(chain_id, person, bill), []
     if len(every) > MARKS_MAX:
         raise TOO_MANY_LINES(f"its services have {len(every)} codes; the limit is {MARKS_MAX}")
     for said in every:
@@ -63,11 +63,11 @@ def mark_of(proof: Proof) -> bytes:
     return _MARK.digest(proof.power)[:ID_BYTES]
 
 
-def are_sound(
+def verify_proofs(
     proofs: Sequence[Proof], provider_point: bytes, chain_id: bytes, person: bytes, bill: Bill
 ) -> bool:
     """Verify that the provider with this public point made these proofs for the claim's lines."""
-    said = _said(chain_id, person, bill)
+    said = _nullifier_inputs(chain_id, person, bill)
     if len(said) != len(proofs):
         return False
     try:
@@ -81,7 +81,7 @@ def are_sound(
         return False
 
 
-def _said(chain_id: bytes, person: bytes, bill: Bill) -> list[bytes]:
+def _nullifier_inputs(chain_id: bytes, person: bytes, bill: Bill) -> list[bytes]:
     """Encode the nullifier input for each service code of each line."""
     before: Counter[tuple[object, ...]] = Counter()
     found = []

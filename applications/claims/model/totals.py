@@ -254,7 +254,7 @@ def _require_equal(place: str, total: int, parts: int, currency: str) -> None:
 
 
 @contextmanager
-def counted_in(currency: str) -> Iterator[None]:
+def formatted_amounts(currency: str) -> Iterator[None]:
     """Rewrite minor units in the details of ledger errors as formatted amounts in this currency."""
     try:
         yield

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from consilium.applications.claims.model.documents import Names
-from consilium.applications.claims.store import Book
+from consilium.applications.claims.store import ClaimsDatabase
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.applications.claims.workflows.payer import Paying
+from consilium.applications.claims.workflows.payer import PayerService
 from consilium.client.rpc import RpcClient
-from consilium.client.rpc.line import LineClient
+from consilium.client.rpc.socket_client import SocketClient
 from consilium.client.session import Session
 from consilium.client.transactions.batching import Together
 from consilium.client.wallet import Wallet
@@ -39,7 +39,7 @@ class Parties:
     def __init__(self, network: Network) -> None:
         self._network = network
         self._open = AsyncExitStack()
-        self.payers: dict[str, Paying] = {}
+        self.payers: dict[str, PayerService] = {}
         self.providers: dict[str, Billing] = {}
 
     async def begin(self, about: Mapping[str, Any]) -> None:
@@ -48,9 +48,9 @@ class Parties:
         names = dict.fromkeys((PAYER, PROVIDER, *(one for one in about if not one.startswith(PATIENTS))))
         for place, name in enumerate(names):
             busy = await self._busy(await self._wallet(place, name))
-            book = await self._open.enter_async_context(Book(folder / f"{name}.sqlite"))
+            book = await self._open.enter_async_context(ClaimsDatabase(folder / f"{name}.sqlite"))
             if name.startswith(PAYERS):
-                self.payers[name] = Paying(busy, book)
+                self.payers[name] = PayerService(busy, book)
             else:
                 self.providers[name] = Billing(busy, book)
 
@@ -60,7 +60,7 @@ class Parties:
 
     def name(self, who: bytes) -> str:
         """What the files call an institution."""
-        desks: dict[str, Paying | Billing] = {**self.payers, **self.providers}
+        desks: dict[str, PayerService | Billing] = {**self.payers, **self.providers}
         return next(name for name, one in desks.items() if one.session.identity == who)
 
     def meant(self, names: Names, otherwise: str) -> str:
@@ -82,10 +82,10 @@ class Parties:
         session = self._network.session(0, wallet)
         rpc = session.rpc
         if isinstance(rpc, RpcClient):
-            rpc = await self._open.enter_async_context(LineClient(rpc.urls, rpc.token, tls=rpc.tls))
+            rpc = await self._open.enter_async_context(SocketClient(rpc.urls, rpc.token, tls=rpc.tls))
         return Together(rpc, session.genesis, session.wallet, clock_ms=lambda: session.clock_ms)
 
-    def payer(self, name: str) -> Paying:
+    def payer(self, name: str) -> PayerService:
         """Of a party. Raises NotReplayable."""
         return _known(self.payers, name)
 

@@ -8,18 +8,18 @@ import pytest
 
 from consilium.appkit.cli.output import ExitStatus
 from consilium.applications.claims.cli import batches
-from consilium.applications.claims.cli.batches import Outcome
+from consilium.applications.claims.cli.batches import ItemOutcome
 from consilium.ledger.errors import Refused
 
 
 async def test_what_is_about_one_thing_goes_one_after_the_other() -> None:
     begun: list[str] = []
 
-    async def act(name: str) -> Outcome:
+    async def act(name: str) -> ItemOutcome:
         begun.append(name)
         await asyncio.sleep(0)
         assert begun[-1][0] != name[0] or begun[-1] == name
-        return Outcome(name, f"{name}: done", {"name": name})
+        return ItemOutcome(name, f"{name}: done", {"name": name})
 
     done = await batches.each(["a1", "b1", "a2", "b2"], act, str, lambda name: name[0])
     assert [one.called for one in done] == ["a1", "b1", "a2", "b2"]
@@ -29,11 +29,11 @@ async def test_what_is_about_one_thing_goes_one_after_the_other() -> None:
 async def test_once_no_node_answers_the_rest_is_not_tried() -> None:
     tried = []
 
-    async def act(name: str) -> Outcome:
+    async def act(name: str) -> ItemOutcome:
         tried.append(name)
         if name == "second":
             raise Refused("rpc.unreachable", "nobody there")
-        return Outcome(name, "done", {"name": name})
+        return ItemOutcome(name, "done", {"name": name})
 
     done = await batches.each(["first", "second", "third"], act, str, lambda _: None)
     assert tried == ["first", "second"]
@@ -45,4 +45,4 @@ async def test_once_no_node_answers_the_rest_is_not_tried() -> None:
 def test_one_alone_is_refused_as_it_is() -> None:
     refusal = Refused("claims.not_covered", "it covers another person")
     with pytest.raises(Refused, match="line 7: it covers another person"):
-        batches.answer([Outcome("1", "", {}, 7, refusal)], "claims")
+        batches.answer([ItemOutcome("1", "", {}, 7, refusal)], "claims")

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.applications.claims.model import cards
-from consilium.applications.claims.model.cards import Card, Shown
+from consilium.applications.claims.model.cards import Card, PresentedCard
 from consilium.client.wallet import Wallet
 from consilium.formats import secret_codes
 from consilium.ledger.errors import Refused
@@ -44,7 +44,7 @@ def test_what_is_shown_is_not_what_the_patient_has() -> None:
 def test_every_card_has_two_codes(secret: bytes) -> None:
     card = Card(PAYER, bytes([secret[0] | 0x80, *secret[1:]]))
     assert not cards.is_whole(card.look)
-    assert Shown(PAYER, cards.read(card.shown.code)) == card.shown
+    assert PresentedCard(PAYER, cards.read(card.shown.code)) == card.shown
 
 
 def test_the_code_of_something_else_is_none() -> None:

@@ -16,7 +16,7 @@ from consilium.applications.claims.cli.payer_transfer import app
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Decided, Reply
 from consilium.applications.claims.model.private_data import BillText, CoverText, signed
-from consilium.applications.claims.store import Book, KnownClaim, KnownCover
+from consilium.applications.claims.store import ClaimsDatabase, KnownClaim, KnownCover
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.client import wallet as wallets
 from consilium.client.wallet import Cost
@@ -64,7 +64,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
     async def write() -> None:
         for name, card, owner in (("claims.sqlite", CARD, OLD), ("new.sqlite", LATER, NEW)):
-            async with Book(Path(name)) as book:
+            async with ClaimsDatabase(Path(name)) as book:
                 await book.keep_cover(KnownCover(card, card.at(owner.point), 0, covered(card)))
                 if card is CARD:
                     await book.keep_claim(ASKED)

@@ -264,7 +264,7 @@ def test_however_it_is_tried_no_service_is_paid_twice(seed: int) -> None:
             standing = [
                 one
                 for one in (CLAIMS.get(world.state, one) for one in billed.claims)
-                if one and contract.stands(one)
+                if one and contract.is_active(one)
             ]
             assert len({one.payer for one in standing}) == len(standing)
             unsettled = [
@@ -274,7 +274,7 @@ def test_however_it_is_tried_no_service_is_paid_twice(seed: int) -> None:
             ]
             for name in unsettled:
                 known = claim(world, name)
-                assert known.owed or (contract.stands(known) and claim_id(name) in billed.claims)
+                assert known.owed or (contract.is_active(known) and claim_id(name) in billed.claims)
 
     assert sum(paid.values()) > 3
 

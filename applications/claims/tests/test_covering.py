@@ -38,21 +38,21 @@ def asked(*coverage: str, patient: str = "Patient|77", day: date = date(2026, 3,
 
 def why(*arguments: Any) -> str:
     with pytest.raises(Refused) as caught:
-        coverage_match.meant(*arguments)
+        coverage_match.match_coverage(*arguments)
     return str(caught.value)
 
 
 def test_a_number_that_holds_everywhere_is_enough() -> None:
     found = known("Coverage|1", NUMBER)
-    assert coverage_match.meant([found], (), asked("Coverage|9", NUMBER)) is found
+    assert coverage_match.match_coverage([found], (), asked("Coverage|9", NUMBER)) is found
 
 
 def test_an_id_is_enough_where_somebody_said_what_it_means() -> None:
     """Two servers have a Coverage/1 each. The patient's own name tells them apart, if the clinic has it."""
     pat, kim = known("Coverage|1"), known("Coverage|1", patient=KIM)
     assert "another person" in why([pat, kim], (), asked("Coverage|1"))
-    assert coverage_match.meant([pat, kim], (), asked("Coverage|1", patient=PAT)) is pat
-    assert coverage_match.meant([pat, kim], {kim.view.look}, asked("Coverage|1")) is kim
+    assert coverage_match.match_coverage([pat, kim], (), asked("Coverage|1", patient=PAT)) is pat
+    assert coverage_match.match_coverage([pat, kim], {kim.view.look}, asked("Coverage|1")) is kim
     assert "another person" in why([pat], {pat.view.look}, asked("Coverage|1", patient=KIM))
 
 
@@ -61,7 +61,7 @@ def test_of_several_the_one_counts_that_covers_the_day() -> None:
     new = known(NUMBER, first_day=date(2026, 4, 1), last_day=None)
     for day, expected in ((date(2026, 3, 31), old), (date(2026, 4, 1), new)):
         for order in ([old, new], [new, old]):
-            assert coverage_match.meant(order, (), asked(NUMBER, day=day)) is expected
+            assert coverage_match.match_coverage(order, (), asked(NUMBER, day=day)) is expected
 
 
 def test_a_card_that_nobody_took_is_called_as_the_claim_calls_it() -> None:

@@ -84,7 +84,7 @@ def asked(
 def test_a_coverage_ends_at_midnight_where_the_service_is_given(zone: str, now: str, said: str) -> None:
     now_ms = int(datetime.fromisoformat(now).timestamp() * 1000)
     answer = asked(request(), cover(last_day=date(2026, 3, 31)), zone=zone, now_ms=now_ms)
-    assert eligibility.told(answer) == said
+    assert eligibility.short_status(answer) == said
 
 
 def test_the_days_that_are_asked_about_count_and_not_today() -> None:
@@ -128,8 +128,8 @@ def test_kinds_of_services_can_be_asked_for() -> None:
 
 
 def test_what_a_question_lacks_is_an_error_of_fhir() -> None:
-    assert eligibility.told(asked(request(), None)) == "error a001"
-    assert eligibility.told(asked(request(created=None), cover())) == "error a002"
+    assert eligibility.short_status(asked(request(), None)) == "error a001"
+    assert eligibility.short_status(asked(request(created=None), cover())) == "error a002"
     assert asked(request("VISIT"), cover(), None).services == ()
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from consilium.applications.claims import client
 from consilium.applications.claims.model.documents import Paid, Remittance
-from consilium.applications.claims.store import Book, KnownPayment
+from consilium.applications.claims.store import ClaimsDatabase, KnownPayment
 from consilium.applications.claims.tests.town import (
     CLINIC,
     OTHER,
@@ -95,7 +95,7 @@ async def test_a_claim_on_a_card_that_nobody_knows_is_named_with_its_reason(
     there: Town, tmp_path: Path
 ) -> None:
     await sent(there)
-    async with Book(tmp_path / "lost and begun anew") as book:
+    async with ClaimsDatabase(tmp_path / "lost and begun anew") as book:
         for _ in range(2):
             news = await catch_up(there.sessions[PLAN], book)
             assert [one.code for one in news.unread.values()] == ["claims.unknown_card"]

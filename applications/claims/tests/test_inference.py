@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from consilium.applications.claims import contract
 from consilium.applications.claims.model import nullifiers
-from consilium.applications.claims.model.cards import Card, View, _view
+from consilium.applications.claims.model.cards import Card, ProviderView, _view
 from consilium.applications.claims.model.nullifiers import Proof, mark_of
 from consilium.applications.claims.tests.region import CLINICS, CODES, OPEN, PAYERS, Act, Region
 from consilium.applications.claims.tests.test_plan import bill, line
@@ -97,7 +97,7 @@ def cards(who: Who) -> Iterator[tuple[bytes, Card]]:
         )
 
 
-def shown(who: Who) -> Iterator[tuple[bytes, View]]:
+def shown(who: Who) -> Iterator[tuple[bytes, ProviderView]]:
     """What a clinic was handed, each with the person's id."""
     for patient in lived().patients:
         for card in patient.cards:
@@ -117,7 +117,7 @@ def worked_out(who: Who) -> frozenset[bytes]:
         found |= {value for key in slips for value in (key, contract.confirmed_by(key))}
     persons |= dict.fromkeys(person for person, _ in shown(who))
     secrets = {secret for view in views for secret in (view.look, view.own)} | {*persons}
-    views += [View(b"", secret, secret, b"") for secret in secrets]
+    views += [ProviderView(b"", secret, secret, b"") for secret in secrets]
     views += [
         _view(one, power, one.point)
         for one in {view.look: view for view in views}.values()
@@ -142,7 +142,7 @@ def powers(who: Who) -> list[bytes]:
 
 @functools.cache
 def point_of(person: bytes, code: str, day: int) -> bytes:
-    (said,) = nullifiers._said(
+    (said,) = nullifiers._nullifier_inputs(
         lived().world.chain_id, person, bill(line(code, first_day=OPEN[0].fromordinal(day)))
     )
     return group.hash_to_point(nullifiers._LINE, said)
@@ -182,7 +182,7 @@ def by_person(act: Act) -> Any:
     if not isinstance(act.body, contract.Cover):
         return act.body
     person = lived().patients[act.truth.patient].person
-    return replace(act.body, place=View(b"", person, person, b"").place(0))
+    return replace(act.body, place=ProviderView(b"", person, person, b"").place(0))
 
 
 @pytest.mark.parametrize("leaking", [without_a_secret, by_person])

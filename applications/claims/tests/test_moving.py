@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.formats.fhir_payer_transfer import read_bundle
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.store import Book, KnownClaim, KnownCover
+from consilium.applications.claims.store import ClaimsDatabase, KnownClaim, KnownCover
 from consilium.applications.claims.tests.resources import (
     HERE,
     adjudication,
@@ -27,7 +27,7 @@ from consilium.applications.claims.tests.resources import (
 )
 from consilium.applications.claims.workflows import payer_transfer
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.applications.claims.workflows.payer import Paying
+from consilium.applications.claims.workflows.payer import PayerService
 from consilium.client.wallet import Wallet
 from consilium.formats.fhir.strict_json import read_json
 from consilium.ingest.validation.structure import check_resource
@@ -57,10 +57,10 @@ def bill(name: str, *items: dict[str, Any], use: str = "claim", **other: Any) ->
 class Move:
     """Pat is with the old payer, and was treated; the new one covers her from April on."""
 
-    def __init__(self, network: MemoryCluster, books: list[Book]) -> None:
+    def __init__(self, network: MemoryCluster, books: list[ClaimsDatabase]) -> None:
         self.network = network
         self.clinic = Billing(network.session(0), books[0])
-        self.old, self.new = (Paying(network.session(at), books[at]) for at in (1, 2))
+        self.old, self.new = (PayerService(network.session(at), books[at]) for at in (1, 2))
         self.patient = network.session(0, Wallet.create("pat"))
         self.card: Card
         self.until_ms = network.session(0).clock_ms + 30 * DAY_MS
@@ -70,7 +70,7 @@ class Move:
         self.card = await self.old.cover(cover, PERSON)
         await self.clinic.take(self.card.shown)
 
-    async def covered(self, desk: Paying, person: bytes = PERSON, name: str = "new") -> KnownCover:
+    async def covered(self, desk: PayerService, person: bytes = PERSON, name: str = "new") -> KnownCover:
         said = coverage(id=name, period={"start": "2026-04-01"}, beneficiary=party(name))
         (cover,) = fhir.read_covers(json.dumps(said).encode())
         card = await desk.cover(cover, person)
@@ -85,7 +85,7 @@ class Move:
         await self.old.answer(answer, await self.old.read(sent.id))
         return await self.clinic.read_reply(sent)
 
-    async def ask(self, to: Paying | None = None) -> bytes:
+    async def ask(self, to: PayerService | None = None) -> bytes:
         return await payer_transfer.ask(
             self.patient, self.card, (to or self.new).session.identity, self.until_ms
         )
@@ -93,7 +93,7 @@ class Move:
     async def hand_over(self, asked: bytes) -> bytes:
         return await payer_transfer.hand_over(self.old.session, self.old.book, asked)
 
-    async def take(self, history: bytes, cover: KnownCover) -> payer_transfer.Moved:
+    async def take(self, history: bytes, cover: KnownCover) -> payer_transfer.ImportedHistory:
         return await payer_transfer.take(self.new.session, self.new.book, history, cover)
 
 
@@ -123,7 +123,10 @@ async def move(tmp_path: Path) -> AsyncIterator[Move]:
     async with AsyncExitStack() as stack:
         network = await stack.enter_async_context(MemoryCluster(3, begins_ms=begins_ms))
         network.clients[1].share_writes(network.clients[0])
-        books = [await stack.enter_async_context(Book(tmp_path / f"{number}.sqlite")) for number in range(3)]
+        books = [
+            await stack.enter_async_context(ClaimsDatabase(tmp_path / f"{number}.sqlite"))
+            for number in range(3)
+        ]
         found = Move(network, books)
         await found.begin()
         yield found

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.applications.claims.formats.fhir_claims import bill_of
-from consilium.applications.claims.formats.input_items import Parts
+from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.json_positions import lines_of
 from consilium.applications.claims.tests.resources import bundle, claim, coverage, item, money, raw
 from consilium.ledger.errors import Refused
@@ -23,7 +23,7 @@ VALUES = st.recursive(
 def test_one_that_cannot_be_used_holds_up_no_other() -> None:
     bad = claim(item(net=money("12,345")), id="bad", identifier=[{"system": "s", "value": "2"}])
     text = json.dumps(bundle(coverage(), claim(), bad), indent=1)
-    found = Parts(text.encode(), bill_of, "Claim")
+    found = InputItems(text.encode(), bill_of, "Claim")
     first, second = found.all
     assert (first.called, isinstance(first.said, Refused)) == ("1", False)
     assert isinstance(second.said, Refused)
@@ -36,13 +36,13 @@ def test_one_that_cannot_be_used_holds_up_no_other() -> None:
 
 def test_of_a_file_of_lines_each_is_a_line() -> None:
     text = b"\n".join((raw(claim()), b"", raw(claim(id="second"))))
-    found = Parts(text, bill_of, "Claim")
+    found = InputItems(text, bill_of, "Claim")
     assert [found.line(one) for one in found.all] == [1, 3]
 
 
 def test_a_file_without_claims_says_what_it_has() -> None:
     with pytest.raises(Refused, match="Coverage"):
-        Parts(raw(coverage()), bill_of, "Claim")
+        InputItems(raw(coverage()), bill_of, "Claim")
 
 
 @given(VALUES)

@@ -10,7 +10,7 @@ import pytest
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import parsers
 from consilium.applications.claims.formats import fhir
-from consilium.applications.claims.model.nullifiers import are_sound, mark_of, marked
+from consilium.applications.claims.model.nullifiers import mark_of, marked, verify_proofs
 from consilium.applications.claims.model.private_data import BillText
 from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.resources import Json, coded, item, party, raw
@@ -55,7 +55,7 @@ async def onwards(there: Town, first: KnownClaim) -> KnownClaim:
     """The same visit, to the second payer."""
     cover = await there.books[CLINIC].cover(there.cards[OTHER].look)
     assert cover is not None
-    return await there.clinic.submit(parsers.onwards(first, cover, TODAY, "second"))
+    return await there.clinic.submit(parsers.next_payer_claim(first, cover, TODAY, "second"))
 
 
 async def test_a_claim_that_hides_what_the_first_payer_said_is_not_believed(there: Town) -> None:
@@ -109,7 +109,7 @@ async def test_each_code_has_a_mark_and_their_order_is_nothing(there: Town) -> N
     assert both == turned
     assert (len(both), len(one)) == (2, 1)
     assert one[0] in both
-    assert not are_sound(marked(wallet, chain, PAT, bills[2]), wallet.point, chain, PAT, bills[0])
+    assert not verify_proofs(marked(wallet, chain, PAT, bills[2]), wallet.point, chain, PAT, bills[0])
 
 
 async def test_the_second_payer_sees_on_what_the_first_ones_claim_rests(there: Town) -> None:

@@ -11,7 +11,7 @@ from rich.console import Console
 
 from consilium.appkit.cli.output import Answer
 from consilium.applications.claims.cli import tables
-from consilium.applications.claims.cli.tables import Seen
+from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.model.documents import Reply
 from consilium.applications.claims.model.private_data import BillText, SignedReply
 from consilium.applications.claims.store import KnownClaim
@@ -23,11 +23,11 @@ EVIL = "[red]Visit[/] \x1b]0;owned\x07\x1b[2J\u202egnp.exe"
 CLINIC, PAYER = b"c" * 16, b"p" * 16
 
 
-def seen(now: str = "open", reply: Reply | None = None, **other: Any) -> Seen:
+def seen(now: str = "open", reply: Reply | None = None, **other: Any) -> ClaimStatus:
     asked = replace(bill(line(called=EVIL)), numbers=(f"s|{EVIL}",), patient=(f"s|{EVIL}",))
     answer = None if reply is None else SignedReply(b"i" * 16, reply, bytes(32), bytes(64))
     claim = KnownClaim(b"i" * 16, b"l" * 16, CLINIC, PAYER, 0, BillText(asked, ()), answer)
-    return Seen(claim, state(now, **other))
+    return ClaimStatus(claim, state(now, **other))
 
 
 def shown(answer: Answer) -> str:

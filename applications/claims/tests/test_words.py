@@ -49,14 +49,16 @@ def state(now: str = "open", **other: Any) -> Claim:
 def told(asked: Bill, at: Claim, reply: Reply | None = None, days: int = 0, **other: Any) -> list[str]:
     """What a patient reads so many days after it was sent, but for how a claim begins."""
     now_ms = SENT_MS + days * DAY_MS
-    return list(explanations.told(asked, at, reply, now_ms, provider="Hill Clinic", payer="North", **other))[
-        1:
-    ]
+    return list(
+        explanations.explain_claim(asked, at, reply, now_ms, provider="Hill Clinic", payer="North", **other)
+    )[1:]
 
 
 def test_a_claim_that_waits_says_until_when_and_then_that_it_is_late() -> None:
     asked = bill(line(called="Visit to a doctor"))
-    first, *_ = explanations.told(asked, state(), None, SENT_MS, provider="Hill Clinic", payer="North")
+    first, *_ = explanations.explain_claim(
+        asked, state(), None, SENT_MS, provider="Hill Clinic", payer="North"
+    )
     assert first == "Hill Clinic asked North to pay 120.00 USD for your treatment. That is called a claim."
     assert told(asked, state()) == [
         "Visit to a doctor on 2 March 2026: 120.00 USD.",

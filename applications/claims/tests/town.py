@@ -13,7 +13,7 @@ from typing import Any
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.plans import examples
-from consilium.applications.claims.store import Book, KnownClaim
+from consilium.applications.claims.store import ClaimsDatabase, KnownClaim
 from consilium.applications.claims.tests.resources import (
     HERE,
     Json,
@@ -26,8 +26,8 @@ from consilium.applications.claims.tests.resources import (
     raw,
 )
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.applications.claims.workflows.payer import Paying
-from consilium.applications.claims.workflows.sync import News, catch_up
+from consilium.applications.claims.workflows.payer import PayerService
+from consilium.applications.claims.workflows.sync import SyncResult, catch_up
 from consilium.client.operations.network import documents
 from consilium.client.session import Session
 from consilium.config.simulated_clock import reach
@@ -81,7 +81,7 @@ class Town:
     """Everybody's desks."""
 
     care: MemoryNetwork
-    books: tuple[Book, ...]
+    books: tuple[ClaimsDatabase, ...]
     cards: dict[int, Card]
 
     @property
@@ -92,8 +92,8 @@ class Town:
     def clinic(self) -> Billing:
         return Billing(self.sessions[CLINIC], self.books[CLINIC])
 
-    def payer(self, place: int = PLAN) -> Paying:
-        return Paying(self.sessions[place], self.books[place])
+    def payer(self, place: int = PLAN) -> PayerService:
+        return PayerService(self.sessions[place], self.books[place])
 
     async def pass_days(self, days: int) -> None:
         """On the ledger, at once."""
@@ -101,7 +101,7 @@ class Town:
         clock.wall_ms += days * DAY_MS
         await reach([self.sessions[CLINIC]], clock.now_ms())
 
-    async def news(self, place: int) -> News:
+    async def news(self, place: int) -> SyncResult:
         return await catch_up(self.sessions[place], self.books[place])
 
     async def cover(self, said: Json, place: int = PLAN, plan: bytes | None = None) -> Card:
@@ -132,7 +132,7 @@ class Town:
 async def town(folder: Path, care: MemoryNetwork) -> AsyncIterator[Town]:
     care.share_writes()
     async with AsyncExitStack() as stack:
-        books = [await stack.enter_async_context(Book(folder / name)) for name in BOOKS]
+        books = [await stack.enter_async_context(ClaimsDatabase(folder / name)) for name in BOOKS]
         there = Town(care, tuple(books), {})
         for session, book in zip(there.sessions, books, strict=True):
             await book.require_owner(session.identity)

@@ -35,7 +35,7 @@ from consilium.applications.claims.contract import (
     Corrects,
     Evidence,
     Used,
-    stands,
+    is_active,
 )
 from consilium.applications.claims.errors import (
     AUTHORISATION_OVER,
@@ -51,18 +51,24 @@ from consilium.applications.claims.formats.fhir_explanation import original
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.adjudication import Used as Spent, last_day_to_bill, used
 from consilium.applications.claims.model.authorisations import services
-from consilium.applications.claims.model.cards import Shown, View
+from consilium.applications.claims.model.cards import PresentedCard, ProviderView
 from consilium.applications.claims.model.documents import Bill, Insurance, Line, Names, same
 from consilium.applications.claims.model.nullifiers import mark_of, marked
 from consilium.applications.claims.model.private_data import BillText, SignedReply
-from consilium.applications.claims.store import About, Book, BookOutbox, KnownClaim, KnownCover
+from consilium.applications.claims.store import (
+    ClaimsDatabase,
+    DatabaseOutbox,
+    KnownClaim,
+    KnownCover,
+    RelatedRecords,
+)
 from consilium.applications.claims.workflows import coverage_match
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import Session
 from consilium.ledger.api import Refused
 
-FIRST_TO_WAKE: Final = timedelta(hours=14)
-LAST_TO_SLEEP: Final = timedelta(hours=12)
+EARLIEST_ZONE_LEAD: Final = timedelta(hours=14)
+LATEST_ZONE_LAG: Final = timedelta(hours=12)
 """The extreme time zones: a date begins somewhere 14 hours before it does in UTC, and ends 12 hours after."""
 DIGITS: Final = 8
 """How many digits of each id an error shows if a name matches several claims."""
@@ -73,13 +79,13 @@ _ID: Final = re.compile(r"[0-9a-f]{4,32}")
 class Billing:
     """A provider's claims service, backed by its local database."""
 
-    def __init__(self, session: Session, book: Book) -> None:
+    def __init__(self, session: Session, book: ClaimsDatabase) -> None:
         self.session = session
         self.book = book
         self.plans = Plans(session)
         self._turns: defaultdict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    async def take(self, shown: Shown, called: Names = ()) -> KnownCover:
+    async def take(self, shown: PresentedCard, called: Names = ()) -> KnownCover:
         """Fetch and store the coverage of a presented card. `called` gives its identifiers in the provider's system.
 
         Raises Refused `claims.unknown_card`, `letters.*`.
@@ -144,7 +150,7 @@ class Billing:
             said = await client.appeal_of(self.session, view, claim.id)
             if said.reason == reason:
                 return
-        await client.appeal(self.session, view, claim.id, reason, BookOutbox(self.book, claim.id))
+        await client.appeal(self.session, view, claim.id, reason, DatabaseOutbox(self.book, claim.id))
 
     async def read_reply(self, claim: KnownClaim) -> KnownClaim:
         """Fetch and store a claim's latest response, if any. Raises Refused `claims.not_signed`, `letters.*`."""
@@ -160,9 +166,9 @@ class Billing:
 
     # --- a claim's prerequisites --------------------------------------------------------------------------------------
 
-    async def _cover(self, about: About, bill: Bill) -> KnownCover:
+    async def _cover(self, about: RelatedRecords, bill: Bill) -> KnownCover:
         """Return the latest version of the claim's coverage, after checking that it covers the patient and dates."""
-        known = coverage_match.meant(about.covers, about.linked, bill)
+        known = coverage_match.match_coverage(about.covers, about.linked, bill)
         newer = await client.coverage(self.session, known.view, known.version + 1)
         if newer is not None:
             known = known._replace(version=newer[0], text=newer[1])
@@ -179,11 +185,11 @@ class Billing:
             last = line.last_day or line.first_day
             if last is None:
                 continue
-            if last > (now + FIRST_TO_WAKE).date():
+            if last > (now + EARLIEST_ZONE_LEAD).date():
                 raise FOR_THE_FUTURE(str(last))
             plan = await self.plans.on(cover.text.plan, last)
             end = year_after(last) if plan is None else last_day_to_bill(plan, last)
-            if end < (now - LAST_TO_SLEEP).date():
+            if end < (now - LATEST_ZONE_LAG).date():
                 raise TOO_LATE(f"the deadline for {last} was {end}")
 
     async def _earlier(self, bill: Bill) -> tuple[bytes | None, tuple[SignedReply, ...], Evidence | None]:
@@ -273,7 +279,7 @@ class Billing:
                     evidence=evidence,
                     handed=handed,
                     is_seen=is_seen,
-                    keep=BookOutbox(self.book, claim),
+                    keep=DatabaseOutbox(self.book, claim),
                 )
             except Refused as refusal:
                 if refusal.code in (BILLED.code, BILLED_TO_ANOTHER.code):
@@ -292,11 +298,11 @@ class Billing:
         told = [
             f"{called(one)}, sent to {one.payer.hex()}"
             for one, state in zip(found, states, strict=True)
-            if state is not None and stands(state)
+            if state is not None and is_active(state)
         ]
         return f"it is billed in {'; '.join(told)}" if told else ""
 
-    async def view(self, claim: KnownClaim) -> View:
+    async def view(self, claim: KnownClaim) -> ProviderView:
         """Return the provider's view that unlocks a claim. A payer uses it to recover its own lost responses."""
         cover = await self.book.cover(claim.look)
         if cover is None:
@@ -323,42 +329,44 @@ def called(claim: KnownClaim) -> str:
     return (bill.numbers or bill.names or (claim.id.hex(),))[0].rpartition("|")[2]
 
 
-async def used_on(session: Session, book: Book, look: bytes, *, but: bytes | None = None) -> list[Spent]:
+async def used_on(
+    session: Session, book: ClaimsDatabase, look: bytes, *, but: bytes | None = None
+) -> list[Spent]:
     """Return the services that adjudicated claims have used on a coverage. A provider knows only its own claims."""
     found = [one for one in await book.on_cover(look) if one.id != but and one.reply is not None]
     states = await client.look(session, [one.id for one in found])
     return [
         use
         for one, state in zip(found, states, strict=True)
-        if one.reply is not None and state is not None and stands(state)
+        if one.reply is not None and state is not None and is_active(state)
         for use in used(one.text.bill, one.reply.reply)
     ]
 
 
-async def resume(session: Session, book: Book, thing: bytes) -> None:
+async def resume(session: Session, book: ClaimsDatabase, thing: bytes) -> None:
     """Resume an object's pending outbox entry, which the next operation on that object would otherwise overwrite.
 
     Raises Refused if the entry is still pending.
     """
     for waiting in await book.waiting(thing):
         try:
-            await client.finish(session, waiting.act, BookOutbox(book, thing))
+            await client.finish(session, waiting.act, DatabaseOutbox(book, thing))
         except Refused:
             if await book.waiting(thing):
                 raise
 
 
-async def finish(session: Session, book: Book) -> list[bytes]:
+async def finish(session: Session, book: ClaimsDatabase) -> list[bytes]:
     """Resume all pending outbox entries, and return the ids of those objects whose transactions have committed."""
     taken = []
     for waiting in await book.waiting():
         with suppress(Refused):  # An entry whose outcome is still unknown stays in the database.
-            await client.finish(session, waiting.act, BookOutbox(book, waiting.thing))
+            await client.finish(session, waiting.act, DatabaseOutbox(book, waiting.thing))
             taken.append(waiting.thing)
     return taken
 
 
-async def named(book: Book, text: str, institution: bytes) -> KnownClaim:
+async def named(book: ClaimsDatabase, text: str, institution: bytes) -> KnownClaim:
     """Look up a claim by its name, its number, or its id or a prefix of it. Raises Refused `claims.unknown_claim`."""
     typed = text.strip().rstrip("\N{HORIZONTAL ELLIPSIS}")
     names = (typed, typed.replace("/", "|"), f"Claim|{typed}")

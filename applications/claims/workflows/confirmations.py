@@ -20,7 +20,7 @@ FORMAT: Final = "consilium-claims-slip/1"
 SLIP_BYTES_MAX: Final = 2 * carried.FILE_BYTES_MAX
 
 
-class Handed(NamedTuple):
+class ConfirmationFile(NamedTuple):
     """A parsed confirmation file: the card's 16-byte provider-facing value and the signed confirmation."""
 
     look: bytes
@@ -38,7 +38,7 @@ def write(card: cards.Card, act: Slip) -> bytes:
     return encode_json(_File(FORMAT, card.shown.code, carried.write(act)))
 
 
-def read(raw: bytes) -> Handed:
+def read(raw: bytes) -> ConfirmationFile:
     """Parse a service confirmation file.
 
     Raises Refused `claims.bad_slip`, `claims.bad_code`, `carried.*`, `codec.newer_version`.
@@ -52,4 +52,4 @@ def read(raw: bytes) -> Handed:
         raise BAD_SLIP(str(error)) from None
     if file.format != FORMAT:
         raise BAD_SLIP(f"its format is {file.format[:80]!r}")
-    return Handed(cards.read(file.card), carried.read(file.act, "claims.confirm", contract.Confirm))
+    return ConfirmationFile(cards.read(file.card), carried.read(file.act, "claims.confirm", contract.Confirm))

@@ -18,7 +18,7 @@ from consilium.applications.claims.store import KnownCover
 from consilium.formats import bounded
 
 
-def meant(found: Sequence[KnownCover], linked: Collection[bytes], bill: Bill) -> KnownCover:
+def match_coverage(found: Sequence[KnownCover], linked: Collection[bytes], bill: Bill) -> KnownCover:
     """Choose the claim's coverage among the candidates. `linked` has the cards that the provider explicitly linked.
 
     Raises Refused `claims.unknown_card`, `claims.not_covered`.

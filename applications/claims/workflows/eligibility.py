@@ -26,7 +26,14 @@ from consilium.applications.claims.formats import fhir_builders as write
 from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_resource import Resource, Source, day_in, words
-from consilium.applications.claims.model.adjudication import Plan, Spent, Used, covers, decide, listed_price
+from consilium.applications.claims.model.adjudication import (
+    Plan,
+    PlanAccumulators,
+    Used,
+    covers,
+    decide,
+    listed_price,
+)
 from consilium.applications.claims.model.documents import Bill, Cover, Currency, Line, Names, Sum, Word, same
 from consilium.applications.claims.model.explanations import day_in_words, explained
 from consilium.applications.claims.model.reasons import NOT_NEEDED, SYSTEM
@@ -122,7 +129,7 @@ def judge(
     if plan is None:
         return found
     used = tuple(before)
-    spent, year = Spent(plan, used), plan.year_of(day)
+    spent, year = PlanAccumulators(plan, used), plan.year_of(day)
     most = plan.patient_pays_at_most
     return replace(
         found,
@@ -171,10 +178,10 @@ def read_answers(raw: bytes) -> list[Eligibility]:
 
 def read_answer(raw: bytes) -> str:
     """Summarise a response file as `in force`, `not in force` or `error a001`."""
-    return ", ".join(map(told, read_answers(raw)))
+    return ", ".join(map(short_status, read_answers(raw)))
 
 
-def told(answer: Eligibility) -> str:
+def short_status(answer: Eligibility) -> str:
     """Summarise an eligibility result in a few words."""
     if answer.errors:
         return f"error {' '.join(one.rpartition('|')[2] for one in answer.errors)}"
@@ -189,7 +196,7 @@ def sentence(answer: Eligibility) -> str:
     if answer.in_force is None:
         return "The request does not identify its coverage or has no creation date."
     on = "" if answer.day is None else f" on {day_in_words(answer.day)}"
-    return f"The coverage is {told(answer)}{on}."
+    return f"The coverage is {short_status(answer)}{on}."
 
 
 def _question(resource: Resource) -> Question:

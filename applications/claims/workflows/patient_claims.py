@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import Claim
-from consilium.applications.claims.model.cards import Card, View
+from consilium.applications.claims.model.cards import Card, ProviderView
 from consilium.applications.claims.model.private_data import BillText, SignedReply
 from consilium.client import Session, in_parts, institutions_of
 from consilium.contracts.api import IDENTITIES
@@ -26,7 +26,7 @@ _T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
-class Mine:
+class PatientClaim:
     """One of the patient's claims. `bill` and `reply` are None if no node has the private data any more."""
 
     id: bytes
@@ -35,7 +35,7 @@ class Mine:
     reply: SignedReply | None
 
 
-async def mine(session: Session, card: Card, providers: Sequence[bytes] | None = None) -> list[Mine]:
+async def mine(session: Session, card: Card, providers: Sequence[bytes] | None = None) -> list[PatientClaim]:
     """Return the card's claims that are still on the ledger, oldest first, from the given providers or from all.
 
     The session's wallet does not need to be enrolled.
@@ -43,7 +43,7 @@ async def mine(session: Session, card: Card, providers: Sequence[bytes] | None =
     asked = await institutions_of(session.rpc) if providers is None else providers
     known = await session.states(IDENTITIES, asked)
     waiting = [(card.at(one.author_point), 0) for one in known if one and one.author_point]
-    found: list[tuple[View, bytes, Claim]] = []
+    found: list[tuple[ProviderView, bytes, Claim]] = []
     while waiting:
         places = [(view, view.claim(start + ahead)) for view, start in waiting for ahead in range(AHEAD)]
         states = await client.look(session, [claim for _, claim in places])
@@ -55,10 +55,10 @@ async def mine(session: Session, card: Card, providers: Sequence[bytes] | None =
     return await in_parts(found, lambda one: _read(session, *one))
 
 
-async def _read(session: Session, view: View, claim: bytes, state: Claim) -> Mine:
+async def _read(session: Session, view: ProviderView, claim: bytes, state: Claim) -> PatientClaim:
     bill = await _or_none(client.bill_of(session, view, claim))
     reply = None if state.reply is None else await _or_none(client.reply_of(session, view, claim))
-    return Mine(claim, state, bill, reply)
+    return PatientClaim(claim, state, bill, reply)
 
 
 async def _or_none(reading: Awaitable[_T]) -> _T | None:

@@ -41,7 +41,7 @@ from consilium.applications.claims.model.adjudication import day_of, decide
 from consilium.applications.claims.model.authorisations import services
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Cover, Names, Paid, Remittance, Reply, same
-from consilium.applications.claims.model.nullifiers import are_sound, mark_of
+from consilium.applications.claims.model.nullifiers import mark_of, verify_proofs
 from consilium.applications.claims.model.private_data import (
     BillText,
     CoverText,
@@ -50,8 +50,14 @@ from consilium.applications.claims.model.private_data import (
     signed,
     unseal,
 )
-from consilium.applications.claims.store import Book, BookOutbox, KnownClaim, KnownCover, KnownPayment
-from consilium.applications.claims.workflows.billing import LAST_TO_SLEEP, resume, used_on
+from consilium.applications.claims.store import (
+    ClaimsDatabase,
+    DatabaseOutbox,
+    KnownClaim,
+    KnownCover,
+    KnownPayment,
+)
+from consilium.applications.claims.workflows.billing import LATEST_ZONE_LAG, resume, used_on
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import Session, as_one, private_data, reading_private_data as reading
 from consilium.contracts.api import ID_BYTES
@@ -79,7 +85,7 @@ class Account(NamedTuple):
     transfer: Callable[[Session, Sequence[tuple[bytes, int, bytes]]], Coroutine[Any, Any, None]]
 
 
-class Due(NamedTuple):
+class AmountDue(NamedTuple):
     """The minor units that are due for a claim. For a recoupment (`back`), the amount is negative or zero."""
 
     claim: KnownClaim
@@ -87,10 +93,10 @@ class Due(NamedTuple):
     back: bool
 
 
-class Paying:
+class PayerService:
     """A payer's claims service, backed by its local database."""
 
-    def __init__(self, session: Session, book: Book) -> None:
+    def __init__(self, session: Session, book: ClaimsDatabase) -> None:
         self.session = session
         self.book = book
         self.plans = Plans(session)
@@ -120,7 +126,7 @@ class Paying:
             if known.version < 0 or known.text != text:
                 try:
                     await client.cover(
-                        self.session, card, text, known.version + 1, BookOutbox(self.book, card.look)
+                        self.session, card, text, known.version + 1, DatabaseOutbox(self.book, card.look)
                     )
                 except Refused as refusal:
                     if refusal.code != PLACE_TAKEN.code:
@@ -184,7 +190,7 @@ class Paying:
             said,
             "upheld" if is_upheld else None,
             units,
-            BookOutbox(self.book, known.id),
+            DatabaseOutbox(self.book, known.id),
         )
         answered = known._replace(reply=said)
         await self.book.keep_claim(answered)
@@ -202,7 +208,9 @@ class Paying:
             raise NO_PLAN(claim.id.hex())
         (state,) = await client.look(self.session, [claim.id])
         sent = (
-            None if state is None else datetime.fromtimestamp(state.submitted_ms / 1000, UTC) - LAST_TO_SLEEP
+            None
+            if state is None
+            else datetime.fromtimestamp(state.submitted_ms / 1000, UTC) - LATEST_ZONE_LAG
         )
         return replace(
             decide(
@@ -256,7 +264,7 @@ class Paying:
         answered = [] if part.claim else await self.book.claims(part.answer, "reply")
         return answered[0] if len(answered) == 1 else await self._named(part.claim, ())
 
-    async def due(self) -> list[Due]:
+    async def due(self) -> list[AmountDue]:
         """Return the outstanding payments for approved claims, and the recoupments that are owed."""
         ids = await self.book.open_ids("payer", self.session.identity)
         states = await client.look(self.session, ids)
@@ -267,12 +275,14 @@ class Paying:
                 continue
             if state.owed:
                 paid = await self.book.paid(one)
-                found.append(Due(claim, -(totals.payable(claim.reply.reply) if paid is None else paid), True))
+                found.append(
+                    AmountDue(claim, -(totals.payable(claim.reply.reply) if paid is None else paid), True)
+                )
             if state.state == "granted" and state.use == "claim" and state.appealed is None:
-                found.append(Due(claim, totals.payable(claim.reply.reply), False))
+                found.append(AmountDue(claim, totals.payable(claim.reply.reply), False))
         return found
 
-    async def pay_due(self, due: Sequence[Due], account: Account | None = None) -> list[KnownPayment]:
+    async def pay_due(self, due: Sequence[AmountDue], account: Account | None = None) -> list[KnownPayment]:
         """Settle amounts due to one provider in one currency, in as few payments as possible.
 
         Each batch of `TOGETHER_MAX` claims is a separate transaction.
@@ -281,7 +291,7 @@ class Paying:
         paid = [await self._pay_together(due[start : start + TOGETHER_MAX], account) for start in starts]
         return [one for some in paid for one in some]
 
-    async def _pay_together(self, due: Sequence[Due], account: Account | None) -> list[KnownPayment]:
+    async def _pay_together(self, due: Sequence[AmountDue], account: Account | None) -> list[KnownPayment]:
         payment = random(ID_BYTES)
         parts = tuple(
             Paid(
@@ -345,7 +355,7 @@ class Paying:
     ) -> None:
         total = payment.text.remittance.total
         money = Money(account.currency, total) if account is not None and total > 0 else None
-        keep = BookOutbox(self.book, payment)
+        keep = DatabaseOutbox(self.book, payment)
         await client.pay(session, payment.id, payment.provider, entries, payment.text, money, keep)
 
     # --- internals ----------------------------------------------------------------------------------------------------
@@ -378,7 +388,7 @@ class Paying:
         if text.bill.use == "claim":
             chain, person, point = self.session.chain_id, cover.text.person, provider.author_point
             is_sound = point is not None and await asyncio.to_thread(
-                are_sound, text.proofs, point, chain, person, text.bill
+                verify_proofs, text.proofs, point, chain, person, text.bill
             )
             if not is_sound:
                 raise FORGED_MARK("the proofs were not made by this provider")

@@ -35,13 +35,17 @@ from consilium.applications.claims.errors import (
     TOO_LONG,
     UNKNOWN_CARD,
 )
-from consilium.applications.claims.formats.fhir_payer_transfer import Answered, read_bundle, write_bundle
+from consilium.applications.claims.formats.fhir_payer_transfer import (
+    AdjudicatedClaim,
+    read_bundle,
+    write_bundle,
+)
 from consilium.applications.claims.model.adjudication import day_of
-from consilium.applications.claims.model.authorisations import Service, granted, services
+from consilium.applications.claims.model.authorisations import AuthorisedService, granted, services
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Bill, Names, Reply
 from consilium.applications.claims.model.private_data import HINT_BYTES, hint, hinted
-from consilium.applications.claims.store import Book, KnownClaim, KnownCover, Moved
+from consilium.applications.claims.store import ClaimsDatabase, ImportedHistory, KnownClaim, KnownCover
 from consilium.client import (
     CertifiedState,
     Hex16,
@@ -99,13 +103,13 @@ class History(codec.Wire, frozen=True):
     signature: codec.Bytes64
 
 
-class Running(NamedTuple):
+class OpenAuthorisation(NamedTuple):
     """A service that a previous payer authorised, with its provider, authorisation number and remaining units."""
 
     payer: bytes
     provider: Names
     number: str
-    service: Service
+    service: AuthorisedService
 
 
 # --- the patient ------------------------------------------------------------------------------------------------------
@@ -128,7 +132,7 @@ async def ask(session: Session, card: Card, to: bytes, until_ms: int) -> bytes:
 # --- the old payer ----------------------------------------------------------------------------------------------------
 
 
-async def hand_over(session: Session, book: Book, raw: bytes) -> bytes:
+async def hand_over(session: Session, book: ClaimsDatabase, raw: bytes) -> bytes:
     """Verify a patient's request and return their history, encrypted for the payer that the request names.
 
     Raises Refused `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_asked`, `claims.unknown_card`,
@@ -165,7 +169,9 @@ async def hand_over(session: Session, book: Book, raw: bytes) -> bytes:
     return _seal(reader.encryption_key, signed)
 
 
-async def _answered(session: Session, book: Book, look: bytes, today: date) -> list[Answered]:
+async def _answered(
+    session: Session, book: ClaimsDatabase, look: bytes, today: date
+) -> list[AdjudicatedClaim]:
     """Return the recent adjudicated claims that were not voided or replaced, and authorisations with units left."""
     found = [one for one in await book.on_cover(look) if one.reply is not None]
     states = await client.look(session, [one.id for one in found])
@@ -177,9 +183,9 @@ async def _answered(session: Session, book: Book, look: bytes, today: date) -> l
             continue
         bill, reply = claim.text.bill, claim.reply.reply
         if bill.use == "claim":
-            answered.append(Answered(bill, reply))
+            answered.append(AdjudicatedClaim(bill, reply))
         elif state is not None and state.state == "granted" and any(units_left(state)):
-            answered.append(Answered(bill, _left(bill, reply, units_left(state))))
+            answered.append(AdjudicatedClaim(bill, _left(bill, reply, units_left(state))))
     return answered
 
 
@@ -204,7 +210,7 @@ def _left(bill: Bill, reply: Reply, units: Sequence[int]) -> Reply:
 # --- the new payer ----------------------------------------------------------------------------------------------------
 
 
-async def take(session: Session, book: Book, raw: bytes, cover: KnownCover) -> Moved:
+async def take(session: Session, book: ClaimsDatabase, raw: bytes, cover: KnownCover) -> ImportedHistory:
     """Verify and store a member's history from a previous payer. This is idempotent, and never replaces a newer
     history.
 
@@ -220,15 +226,15 @@ async def take(session: Session, book: Book, raw: bytes, cover: KnownCover) -> M
     if history.person != cover.text.person:
         raise MOVE_OF_ANOTHER(", ".join(cover.text.cover.names))
     read_bundle(history.bundle)  # reject an unreadable Bundle now and not when it is first used
-    moved = Moved(cover.view.look, history.payer, history.made_ms, history.bundle)
+    moved = ImportedHistory(cover.view.look, history.payer, history.made_ms, history.bundle)
     await book.keep_moved(moved)
     return moved
 
 
-def running(histories: Iterable[Moved], day: date) -> list[Running]:
+def running(histories: Iterable[ImportedHistory], day: date) -> list[OpenAuthorisation]:
     """Return the services that previous payers authorised and that can still be given on `day`."""
     return [
-        Running(one.payer, bill.provider, reply.number, service)
+        OpenAuthorisation(one.payer, bill.provider, reply.number, service)
         for one in histories
         for bill, reply in read_bundle(one.bundle)
         if bill.use != "claim"

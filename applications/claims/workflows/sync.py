@@ -16,15 +16,15 @@ from dataclasses import dataclass, field
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, Claim
-from consilium.applications.claims.store import Book, KnownClaim, KnownPayment
+from consilium.applications.claims.store import ClaimsDatabase, KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.applications.claims.workflows.payer import Paying
+from consilium.applications.claims.workflows.payer import PayerService
 from consilium.client import EventCursor, Session, in_parts
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 
 @dataclass(slots=True)
-class News:
+class SyncResult:
     """The result of a synchronisation: new claims, adjudicated claims, payments and read failures."""
 
     came: list[KnownClaim] = field(default_factory=list)
@@ -33,7 +33,7 @@ class News:
     unread: dict[bytes, Refused] = field(default_factory=dict)
 
 
-async def catch_up(session: Session, book: Book) -> News:
+async def catch_up(session: Session, book: ClaimsDatabase) -> SyncResult:
     """Bring an institution's claims database up to date. Raises Refused `rpc.*`."""
     cursor = EventCursor(session.rpc, (CHANGED.name,), session.identity, after=await book.cursor())
     claims: dict[bytes, None] = {}
@@ -43,7 +43,7 @@ async def catch_up(session: Session, book: Book) -> News:
         claims[told.claim] = None
         if told.payment is not None:
             payments[told.payment].append(told.claim)
-    news, before = News(), await book.unread()
+    news, before = SyncResult(), await book.unread()
     for one in before:
         of_payment = await book.claims_of(one)
         if of_payment:
@@ -53,7 +53,7 @@ async def catch_up(session: Session, book: Book) -> News:
     if not claims and not payments:
         return news
     states = dict(zip(claims, await client.look(session, list(claims)), strict=True))
-    desks = Paying(session, book), Billing(session, book)
+    desks = PayerService(session, book), Billing(session, book)
 
     async def read(thing: bytes) -> None:
         try:
@@ -73,7 +73,9 @@ async def catch_up(session: Session, book: Book) -> News:
     return news
 
 
-async def _read(paying: Paying, billing: Billing, claim: bytes, state: Claim | None, news: News) -> None:
+async def _read(
+    paying: PayerService, billing: Billing, claim: bytes, state: Claim | None, news: SyncResult
+) -> None:
     """Read a changed claim: the claim itself for its payer, and any new response."""
     if state is None:
         return
@@ -90,7 +92,7 @@ async def _read(paying: Paying, billing: Billing, claim: bytes, state: Claim | N
 
 
 async def _read_payment(
-    session: Session, book: Book, payment: bytes, claims: Sequence[bytes], news: News
+    session: Session, book: ClaimsDatabase, payment: bytes, claims: Sequence[bytes], news: SyncResult
 ) -> None:
     known = await session.state(PAYMENTS, payment)
     if known is None or await book.payment(payment) is not None:

@@ -27,7 +27,7 @@ from consilium.applications.datasets.cli.parsers import Diseases, OfferArgument,
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery, ontology
 from consilium.applications.datasets.operations import queries
-from consilium.applications.datasets.operations.queries import Known
+from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.client import Session, read_given
 
 app = group()
@@ -149,5 +149,5 @@ async def offer(
     )
 
 
-async def _price(session: Session, one: Known) -> str:
+async def _price(session: Session, one: ListedOffer) -> str:
     return await queries.written(session, one.offered.offer.currency, one.offered.offer.price)

@@ -11,8 +11,8 @@ from consilium.appkit import Answer, Standing, plain_value as plain, table, when
 from consilium.applications.datasets.contract import Ordered, duo
 from consilium.applications.datasets.contract.duo import Terms
 from consilium.applications.datasets.model import duo_codes, visa_requirements
-from consilium.applications.datasets.model.visas import Read
-from consilium.applications.datasets.operations.queries import Known
+from consilium.applications.datasets.model.visas import CheckedVisa
+from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.contracts.api import DAY_MS
 
 NEXT: Final[Mapping[str, str]] = {
@@ -41,7 +41,7 @@ def terms(said: Terms) -> list[str]:
     ]
 
 
-def offers(found: Sequence[Known], prices: Sequence[str]) -> Answer:
+def offers(found: Sequence[ListedOffer], prices: Sequence[str]) -> Answer:
     """Format a table with one row per offer."""
     value = [_value(one, price) for one, price in zip(found, prices, strict=True)]
     rows = [
@@ -59,7 +59,7 @@ def offers(found: Sequence[Known], prices: Sequence[str]) -> Answer:
     return Answer(value, table("Offers", ("offer", "data", "terms", "price", "by"), rows))
 
 
-def offer(one: Known, price: str) -> Answer:
+def offer(one: ListedOffer, price: str) -> Answer:
     """Format the full details of an offer."""
     said = one.offered.offer
     rating = (
@@ -107,7 +107,7 @@ def orders(found: Sequence[Standing[Ordered]]) -> Answer:
     return Answer(value, table("Orders", ("order", "offer", "by", "for", "state", "ends"), rows))
 
 
-def visas(read: Sequence[Read], now_s: float, views: Sequence[str] | None) -> Answer:
+def visas(read: Sequence[CheckedVisa], now_s: float, views: Sequence[str] | None) -> Answer:
     """Format a table of visas with their validity and, if given, the data views that they unlock."""
     judged = list(zip(read, visa_requirements.verdicts(read, now_s), strict=True))
     value: dict[str, Any] = {
@@ -150,7 +150,7 @@ def _purpose(asked: duo.Asked) -> str:
     return ", ".join((*asked.aims, *asked.diseases, *asked.topics, *use, *filter(None, [asked.region])))
 
 
-def _value(one: Known, price: str) -> dict[str, Any]:
+def _value(one: ListedOffer, price: str) -> dict[str, Any]:
     return {
         "offer": one.id.hex(),
         "title": one.leaflet.title,

@@ -115,7 +115,7 @@ async def check(
         offered = (await queries.order(session, order)).offer
     researcher_checks.require_own_file(own, offered.terms, await queries.leaflet(session, offered))
     named, asked = (own.named, own.demands) if own else ({}, ())
-    found = researcher_checks.look(read, wanted, named, asked, trusted, session.clock_ms / 1000)
+    found = researcher_checks.check_visas(read, wanted, named, asked, trusted, session.clock_ms / 1000)
     if order is None:
         await _require_use(session, offer, wanted, found.met, is_named=own is not None)
     word = await client.vouch(session, offer, buyer, found.met, int(found.until_s * 1000), order)
@@ -126,7 +126,7 @@ async def check(
 
 
 async def _require_use(
-    session: Session, offer: bytes, wanted: documents.Request, met: list[duo.Condition], *, is_named: bool
+    session: Session, offer: bytes, wanted: documents.DataRequest, met: list[duo.Condition], *, is_named: bool
 ) -> None:
     """Raise `datasets.forbidden` if the terms deny the request, so that no unusable attestation is written."""
     answer = await client.judge(session, await queries.offer(session, offer), wanted.asked, met)

@@ -429,7 +429,7 @@ def people_of(order: bytes) -> bytes:
     return bytes(_PEOPLE.digest(order)[:ID_BYTES])
 
 
-def word_digest(chain_id: bytes, offer: bytes, buyer: bytes, word: Word) -> Digest:
+def attestation_digest(chain_id: bytes, offer: bytes, buyer: bytes, word: Word) -> Digest:
     """Return the 32-byte digest that a checker signs in a visa attestation."""
     said = (chain_id, offer, buyer, word.order, word.checker, list(word.met), word.until_ms)
     return _ORDER.digest(codec.encode(said))
@@ -443,7 +443,7 @@ def offer_of(state: StateReader, offer: bytes, time_ms: int) -> Offered:
     return known
 
 
-def answer_of(
+def evaluate_request(
     state: StateReader,
     offered: Offered,
     asked: Asked,
@@ -458,7 +458,7 @@ def answer_of(
     return duo.decide(offered.offer.terms, asked, met, within)
 
 
-class Part(NamedTuple):
+class EscrowPart(NamedTuple):
     """One part of an order's escrow: its payee, its amount and the fact that releases it."""
 
     to: bytes
@@ -467,11 +467,11 @@ class Part(NamedTuple):
     subject: bytes
 
 
-def parts_of(order: bytes, owner: bytes, offer: Offer) -> list[Part]:
+def parts_of(order: bytes, owner: bytes, offer: Offer) -> list[EscrowPart]:
     """Split an order's price into the provider's part and the patients' part, omitting zero amounts."""
-    parts = [Part(owner, offer.price - offer.share, EARNED, order)]
+    parts = [EscrowPart(owner, offer.price - offer.share, EARNED, order)]
     if offer.fund is not None:
-        parts.append(Part(offer.fund, offer.share, SHARED, people_of(order)))
+        parts.append(EscrowPart(offer.fund, offer.share, SHARED, people_of(order)))
     return [part for part in parts if part.amount]
 
 
@@ -520,7 +520,7 @@ def _order(body: Order, context: OperationContext) -> None:
     _require_word(body.word, body.offer, offer.checkers, context)
     if body.price != offer.price:
         raise NOT_PAID(f"the price is {offer.price} minor units")
-    answer = answer_of(context.state, offered, body.asked, body.word.met, context.charge)
+    answer = evaluate_request(context.state, offered, body.asked, body.word.met, context.charge)
     if answer.verdict == "no":
         told = str(answer).removeprefix("no: ")
         raise FORBIDDEN(f"{told}. The terms are for research on {', '.join(duo.accepted(offer.terms))}")
@@ -627,7 +627,7 @@ def _fault_of(body: Offer) -> str | None:
         return "the patients' share must not exceed the price, and must be given together with a programme"
     if bool(body.price) != (body.currency is not None):
         return "a price and a currency must be given together"
-    return duo.fault_of(body.terms)
+    return duo.validate_terms(body.terms)
 
 
 def _is_within(
@@ -659,7 +659,9 @@ def _require_word(word: Word, offer: bytes, checkers: list[bytes], context: Oper
     problem = identity.key_standing(context.state, word.checker, word.key, context.time_ms)
     if problem is not None:
         raise Refused(problem, word.checker.hex())
-    if not verify(word.key, word_digest(context.chain_id, offer, context.sender, word), word.signature):
+    if not verify(
+        word.key, attestation_digest(context.chain_id, offer, context.sender, word), word.signature
+    ):
         raise BAD_WORD("the signature does not match the attestation")
     if context.time_ms >= word.until_ms:
         raise WORD_OVER(f"at {word.until_ms} ms")

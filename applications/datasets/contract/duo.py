@@ -124,7 +124,7 @@ Within = Callable[[str, Collection[str]], bool | None]
 """Returns whether a disease is one of the given diseases or a subtype, or None if it is not in the hierarchy."""
 
 
-class Question(NamedTuple):
+class RuleInput(NamedTuple):
     """The input to the rules: the terms, the intended use and the attested requester conditions (`met`).
 
     `is_within` is whether the terms cover every requested disease, or None if that is unknown.
@@ -138,7 +138,7 @@ class Question(NamedTuple):
 
 # --- the table --------------------------------------------------------------------------------------------------------
 
-PERMITS: Final[dict[str, Callable[[Question, str], bool]]] = {
+PERMITS: Final[dict[str, Callable[[RuleInput, str], bool]]] = {
     "NRES": lambda one, aim: True,
     "GRU": lambda one, aim: True,
     "HMB": lambda one, aim: aim in ("disease", "health", "methods"),
@@ -147,7 +147,7 @@ PERMITS: Final[dict[str, Callable[[Question, str], bool]]] = {
 }
 """For each permission, whether it allows a purpose. Methods development is allowed unless a modifier forbids it."""
 
-HOLDS: Final[dict[str, Callable[[Question], bool]]] = {
+HOLDS: Final[dict[str, Callable[[RuleInput], bool]]] = {
     "CC": lambda one: True,
     "COL": lambda one: "COL" in one.asked.agrees,
     "GS": lambda one: _is_in(one.asked.region, one.terms.regions),
@@ -181,7 +181,7 @@ def decide(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> 
 
 
 def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> Answer:
-    one = Question(terms, asked, met, _together([within(each, terms.diseases) for each in asked.diseases]))
+    one = RuleInput(terms, asked, met, _together([within(each, terms.diseases) for each in asked.diseases]))
     permission, *modifiers = terms.codes
     if "care" in asked.aims and permission != "NRES" and "CC" not in modifiers:
         return Answer("no", permission, "research only")
@@ -201,14 +201,14 @@ def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) 
 def accepted(terms: Terms) -> tuple[str, ...]:
     """Return the purposes that the permission allows, ignoring the modifiers."""
     nothing = Asked(["other"], [], [], None, None, None, False, False, False, [])
-    one = Question(terms, nothing, (), True)
+    one = RuleInput(terms, nothing, (), True)
     return tuple(aim for aim in get_args(Aim) if aim != "care" and PERMITS[terms.codes[0]](one, aim))
 
 
 # --- validation -------------------------------------------------------------------------------------------------------
 
 
-def fault_of(terms: Terms) -> str | None:
+def validate_terms(terms: Terms) -> str | None:
     """Describe why the terms are invalid, or return None.
 
     Valid terms start with their only permission and have exactly the parameters that their codes need.

@@ -26,7 +26,7 @@ from consilium.applications.datasets.errors import BAD_OFFER, BAD_REQUEST
 from consilium.applications.datasets.model import duo_codes
 from consilium.applications.datasets.model.delivery import PATIENT, PERSON
 from consilium.applications.datasets.model.ontology import Ontology
-from consilium.applications.datasets.model.visa_requirements import Demand, demand
+from consilium.applications.datasets.model.visa_requirements import VisaRequirement, demand
 from consilium.contracts.api import Refusal
 from consilium.formats import text_files
 from consilium.ledger.api import Refused, codec
@@ -79,7 +79,7 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 
 @dataclass(frozen=True, slots=True)
-class Described:
+class OfferDescription:
     """An offer as read from a file, before it is submitted to the ledger.
 
     `named` lists the approved users, institutions and projects by code. `share` is the patients' percentage of the
@@ -96,7 +96,7 @@ class Described:
     people_min: int = PEOPLE_MIN_USUAL
     by_objection: bool = False
     days: int = DAYS_USUAL
-    demands: tuple[Demand, ...] = ()
+    demands: tuple[VisaRequirement, ...] = ()
 
     @property
     def document(self) -> bytes:
@@ -107,7 +107,7 @@ class Described:
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class DataRequest:
     """A data request: the intended use, the user, institution and project, and whether it has ethics approval."""
 
     asked: Asked
@@ -137,14 +137,14 @@ class Request:
 # --- reading ----------------------------------------------------------------------------------------------------------
 
 
-def read_offer(raw: bytes, ontology: Ontology | None = None) -> Described:
+def read_offer(raw: bytes, ontology: Ontology | None = None) -> OfferDescription:
     """Parse an offer file. Raises `datasets.bad_offer` if it is invalid."""
     return offer_of(_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), ontology)
 
 
-def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Described:
+def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> OfferDescription:
     """Build an offer from parsed JSON, with the same checks on its values as `read_offer`."""
-    part = _Part(said, BAD_OFFER)
+    part = _JsonFields(said, BAD_OFFER)
     known = ontology or Ontology()
     listed = [duo_codes.code(one) for one in part.texts("codes")]
     # put the permission first and keep the order of the rest
@@ -159,7 +159,7 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Descr
     if not listed:
         raise BAD_OFFER(f"it has no codes. A permission is one of {', '.join(duo.PERMISSIONS)}")
     terms = _wire(Terms, fits, BAD_OFFER)
-    if (fault := duo.fault_of(terms)) is not None:
+    if (fault := duo.validate_terms(terms)) is not None:
         raise BAD_OFFER(fault)
     named = {code: frozenset(_folded(one) for one in part.texts(code)) for code in NAMED if code in listed}
     if empty := [code for code, who in named.items() if not who]:
@@ -168,7 +168,7 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Descr
         raise BAD_OFFER(
             f"the offer lists approved names but does not enforce them: add {idle[0]} to its codes"
         )
-    return Described(
+    return OfferDescription(
         terms=terms,
         title=part.text("title"),
         about=part.text("about"),
@@ -183,14 +183,14 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Descr
     )
 
 
-def read_request(raw: bytes, ontology: Ontology | None = None) -> Request:
+def read_request(raw: bytes, ontology: Ontology | None = None) -> DataRequest:
     """Parse a request file. Raises `datasets.bad_request` if it is invalid."""
     return request_of(_object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), ontology)
 
 
-def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Request:
+def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> DataRequest:
     """Build a request from parsed JSON, with the same checks on its values as `read_request`."""
-    part = _Part(said, BAD_REQUEST)
+    part = _JsonFields(said, BAD_REQUEST)
     known = ontology or Ontology()
     purposes = [AIMS.get(_folded(one)) for one in part.texts("purpose")]
     if not purposes or None in purposes:
@@ -215,7 +215,7 @@ def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Req
         ),
         "agrees": sorted({one.strip().upper() for one in part.texts("agrees_to")}),
     }
-    return Request(
+    return DataRequest(
         _wire(Asked, fits, BAD_REQUEST),
         user=part.text("user"),
         institution=part.text("institution"),
@@ -234,7 +234,7 @@ def region(text: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
+class _JsonFields:
     """Type-checked access to the members of a JSON object."""
 
     said: Mapping[str, Any]

@@ -60,7 +60,7 @@ def read_table(raw: bytes, patient: Callable[[str], bytes]) -> list[Row]:
     ]
 
 
-def as_offered(rows: Sequence[Row], fields: Sequence[str]) -> list[Row]:
+def match_offered_columns(rows: Sequence[Row], fields: Sequence[str]) -> list[Row]:
     """Rename the columns to match the offer, ignoring case."""
     called = {one.casefold(): one for one in fields}
     return [
@@ -82,7 +82,7 @@ def require_fields(rows: Sequence[Row], offered: Sequence[str]) -> None:
             raise BAD_DATA(f"{less} is missing")
 
 
-def made(rows: Sequence[Row], fields: Sequence[str]) -> bytes:
+def build_table(rows: Sequence[Row], fields: Sequence[str]) -> bytes:
     """Build the pseudonymised, shuffled CSV file. Formulas are escaped because the buyer may use a spreadsheet."""
     names = {row.patient: secrets.token_hex(NAME_BYTES) for row in rows}
     lines = [[names[row.patient], *(row.values[one] for one in fields)] for row in rows]
@@ -109,14 +109,14 @@ def content_of(table: bytes) -> Digest:
     return _CONTENT.digest(table)
 
 
-def seal(table: bytes, recipient: bytes) -> bytes:
+def encrypt_table(table: bytes, recipient: bytes) -> bytes:
     """Encrypt a table for the recipient's public key. Raises `datasets.bad_data` if it is too large."""
     if len(table) > DATA_BYTES_MAX:
         raise BAD_DATA(f"{len(table)} bytes; the limit is {DATA_BYTES_MAX}. Order it in several deliveries")
     return boxes.seal_to(recipient, table)
 
 
-def opened(sealed: bytes, key: boxes.BoxKey) -> bytes:
+def decrypt_table(sealed: bytes, key: boxes.BoxKey) -> bytes:
     """Decrypt a delivered table. Raises `datasets.not_seen` if decryption fails."""
     try:
         return boxes.open_sealed(key, sealed)

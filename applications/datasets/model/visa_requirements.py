@@ -1,6 +1,7 @@
 """Evaluate visa requirements and access policies against a researcher's GA4GH visas.
 
-A requirement (`Demand`) names a visa type and the accepted values, sources or asserting roles (`by`). GA4GH writes
+A requirement (`VisaRequirement`) names a visa type and the accepted values, sources or asserting roles (`by`).
+GA4GH writes
 these as `const:TEXT`, `pattern:TEXT*` or `split_pattern:ONE;OTHER*`; plain text matches exactly. A visa with its
 own conditions is valid only while the visas that satisfy them are valid.
 
@@ -18,7 +19,7 @@ from fnmatch import translate
 from typing import Any, Final
 
 from consilium.applications.datasets.errors import BAD_REQUEST
-from consilium.applications.datasets.model.visas import Read, Visa
+from consilium.applications.datasets.model.visas import CheckedVisa, Visa
 from consilium.formats import as_utf8
 
 PATTERN_CHARS_MAX: Final = 4_096
@@ -27,7 +28,7 @@ _VARIABLE: Final = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 
 @dataclass(frozen=True, slots=True)
-class Demand:
+class VisaRequirement:
     """A requirement for one visa. None accepts any value. The visa must stay valid for `seconds`."""
 
     type: str
@@ -72,7 +73,7 @@ def ends_s(visa: Visa, visas: Sequence[Visa], now_s: float) -> float:
     return min(visa.ends_s, max(groups, default=visa.ends_s))
 
 
-def verdicts(read: Sequence[Read], now_s: float) -> list[str]:
+def verdicts(read: Sequence[CheckedVisa], now_s: float) -> list[str]:
     """Return `counts` for each valid visa of a passport, and the reason for each invalid one."""
     sound = [one.visa for one in read if not one.fault]
     return [
@@ -83,7 +84,7 @@ def verdicts(read: Sequence[Read], now_s: float) -> list[str]:
     ]
 
 
-def demand(said: Mapping[str, Any], seconds: float | None = None) -> Demand:
+def demand(said: Mapping[str, Any], seconds: float | None = None) -> VisaRequirement:
     """Parse a visa requirement from JSON. Raises `datasets.bad_request` if it is invalid."""
     if not isinstance(said.get("type"), str):
         raise BAD_REQUEST("a visa requirement must name a visa type")
@@ -93,7 +94,7 @@ def demand(said: Mapping[str, Any], seconds: float | None = None) -> Demand:
     lasting = said.get("seconds", 0) if seconds is None else seconds
     if type(lasting) not in (int, float) or lasting < 0:
         raise BAD_REQUEST("a visa requirement's duration must be a non-negative number of seconds")
-    return Demand(said["type"], seconds=float(lasting), **wanted)
+    return VisaRequirement(said["type"], seconds=float(lasting), **wanted)
 
 
 # --- policies ---------------------------------------------------------------------------------------------------------
@@ -145,7 +146,7 @@ class Policies:
             group and all(self._demand(one, given).is_met(visas, now_s) for one in group) for group in groups
         )
 
-    def _demand(self, said: Mapping[str, Any], given: Mapping[str, str]) -> Demand:
+    def _demand(self, said: Mapping[str, Any], given: Mapping[str, str]) -> VisaRequirement:
         """Parse a requirement, substituting the policy's variables and expanding groups of trusted sources."""
         filled = {
             name: _VARIABLE.sub(lambda found: given.get(found[1], ""), text)

@@ -86,7 +86,7 @@ class Issuer:
 
 
 @dataclass(frozen=True, slots=True)
-class Read:
+class CheckedVisa:
     """A visa read from a passport, with the reason if it failed verification."""
 
     visa: Visa
@@ -144,7 +144,7 @@ def _issuer(one: Any, place: int) -> Issuer:
 # --- passports --------------------------------------------------------------------------------------------------------
 
 
-def read_passport(raw: bytes, issuers: Mapping[str, Issuer]) -> list[Read]:
+def read_passport(raw: bytes, issuers: Mapping[str, Issuer]) -> list[CheckedVisa]:
     """Verify each visa of a passport, in order. Raises `datasets.bad_passport` if the passport is malformed."""
     return [_read(one, issuers) for one in tokens_of(raw)]
 
@@ -165,19 +165,19 @@ def tokens_of(raw: bytes) -> list[str]:
     return listed
 
 
-def _read(token: str, issuers: Mapping[str, Issuer]) -> Read:
+def _read(token: str, issuers: Mapping[str, Issuer]) -> CheckedVisa:
     said = _unproved(token)
     known = issuers.get(str(said.get("iss", "")))
     visa = _visa(said, renewed="jku" in _part(token, 0))
     if known is None:
-        return Read(visa, ISSUER)
+        return CheckedVisa(visa, ISSUER)
     try:
         jwt.decode(token, known.keys, algorithms=list(ALGORITHMS))
     except (JoseError, ValueError, TypeError):
-        return Read(visa, SIGNATURE)
+        return CheckedVisa(visa, SIGNATURE)
     if known.sources and visa.source not in known.sources:
-        return Read(visa, "its issuer is not trusted for this source")
-    return Read(visa)
+        return CheckedVisa(visa, "its issuer is not trusted for this source")
+    return CheckedVisa(visa)
 
 
 def _visa(said: Mapping[str, Any], *, renewed: bool) -> Visa:

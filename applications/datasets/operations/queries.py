@@ -15,7 +15,7 @@ from consilium.formats import money
 
 
 @dataclass(frozen=True, slots=True)
-class Leaflet:
+class PublicDescription:
     """The public description of an offer."""
 
     title: str = ""
@@ -26,15 +26,15 @@ class Leaflet:
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class ListedOffer:
     """A current offer with its public description."""
 
     id: bytes
     offered: Offered
-    leaflet: Leaflet
+    leaflet: PublicDescription
 
 
-async def offers(session: Session, owner: bytes | None = None) -> list[Known]:
+async def offers(session: Session, owner: bytes | None = None) -> list[ListedOffer]:
     """Return the current offers of one institution, or of all institutions."""
     state = CertifiedState(session.rpc)
     owners = [owner] if owner else await state.judge(published.publishers)
@@ -42,7 +42,7 @@ async def offers(session: Session, owner: bytes | None = None) -> list[Known]:
     return await in_parts([one for some in listed for one in some], partial(_known, session))
 
 
-async def offer(session: Session, identifier: bytes) -> Known:
+async def offer(session: Session, identifier: bytes) -> ListedOffer:
     """Return a current offer. Raises `datasets.unknown` if it is missing or has expired."""
     found = await session.state(contract.OFFERS, identifier)
     if found is None or await session.tip_ms() >= found.offer.until_ms:
@@ -76,17 +76,17 @@ async def written(session: Session, currency: bytes | None, units: int) -> str:
     return f"{money.written(units, found.digits)} {found.code}"
 
 
-async def leaflet(session: Session, offer: Offer) -> Leaflet:
+async def leaflet(session: Session, offer: Offer) -> PublicDescription:
     """Fetch an offer's public description, which cannot be withdrawn."""
     _, content = await documents.fetch(session.rpc, offer.document)
     return read_leaflet(content)
 
 
-async def _known(session: Session, one: Standing[Offered]) -> Known:
-    return Known(one.id, one.thing, await leaflet(session, one.thing.offer))
+async def _known(session: Session, one: Standing[Offered]) -> ListedOffer:
+    return ListedOffer(one.id, one.thing, await leaflet(session, one.thing.offer))
 
 
-def read_leaflet(content: bytes) -> Leaflet:
+def read_leaflet(content: bytes) -> PublicDescription:
     """Parse a published description leniently, because the publisher's content is untrusted."""
     try:
         found = json.loads(content)
@@ -94,7 +94,9 @@ def read_leaflet(content: bytes) -> Leaflet:
         found = None
     said = found if isinstance(found, dict) else {}
     fields, visas = (said.get(name) for name in ("fields", "visas"))
-    return Leaflet(str(said.get("title", "")), str(said.get("about", "")), _texts(fields), _texts(visas))
+    return PublicDescription(
+        str(said.get("title", "")), str(said.get("about", "")), _texts(fields), _texts(visas)
+    )
 
 
 def _texts(said: object) -> tuple[str, ...]:

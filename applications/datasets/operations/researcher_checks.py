@@ -12,32 +12,32 @@ import msgspec
 
 from consilium.applications.datasets.contract import Word, duo
 from consilium.applications.datasets.errors import BAD_OFFER, NOT_MET
-from consilium.applications.datasets.formats.documents import Described, Request
+from consilium.applications.datasets.formats.documents import DataRequest, OfferDescription
 from consilium.applications.datasets.model import visa_requirements
-from consilium.applications.datasets.model.visa_requirements import Demand
-from consilium.applications.datasets.model.visas import Read
-from consilium.applications.datasets.operations.queries import Leaflet
+from consilium.applications.datasets.model.visa_requirements import VisaRequirement
+from consilium.applications.datasets.model.visas import CheckedVisa
+from consilium.applications.datasets.operations.queries import PublicDescription
 from consilium.client import Hex16, Hex32, Hex64
 
 FORMAT: Final = "consilium-datasets-word/1"
 ISSUERS_TOLD_MAX: Final = 8
 
 
-class Looked(NamedTuple):
+class VisaCheckResult(NamedTuple):
     """The result of a visa check: the conditions that are met, and until when (Unix seconds)."""
 
     met: list[duo.Condition]
     until_s: float
 
 
-def look(
-    read: Sequence[Read],
-    request: Request,
+def check_visas(
+    read: Sequence[CheckedVisa],
+    request: DataRequest,
     named: Mapping[str, frozenset[str]],
-    wanted: Sequence[Demand],
+    wanted: Sequence[VisaRequirement],
     issuers: Collection[str],
     now_s: float,
-) -> Looked:
+) -> VisaCheckResult:
     """Determine which conditions a researcher's visas meet, and until when.
 
     If the offer requires no particular visa, any valid visa is enough. An approved user must be the subject of a
@@ -66,10 +66,10 @@ def look(
     met = request.met(named)
     if "US" in met and request.user not in {one.subject for one in counting}:
         met.remove("US")
-    return Looked(met, min(ends) if ends else max(end for _, end in lasting))
+    return VisaCheckResult(met, min(ends) if ends else max(end for _, end in lasting))
 
 
-def require_own_file(own: Described | None, terms: duo.Terms, leaflet: Leaflet) -> None:
+def require_own_file(own: OfferDescription | None, terms: duo.Terms, leaflet: PublicDescription) -> None:
     """Raise `datasets.bad_offer` unless the original offer file is given when needed.
 
     Without that file, the offer's visa requirements would go unchecked.

@@ -92,7 +92,7 @@ def word(
 ) -> contract.Word:
     """What the checker says of a researcher."""
     bare = contract.Word(some(label), checker.id, checker.key.public, list(met), until_ms, bytes(64))
-    digest = contract.word_digest(world.chain_id, offer, buyer.id, bare)
+    digest = contract.attestation_digest(world.chain_id, offer, buyer.id, bare)
     return msgspec.structs.replace(bare, signature=checker.key.sign(digest))
 
 

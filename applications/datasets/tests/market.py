@@ -12,7 +12,7 @@ from consilium.applications.accounts.contract import Part, currency_of
 from consilium.applications.datasets import client
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
-from consilium.applications.datasets.operations.queries import Known
+from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.client.session import Session
@@ -67,12 +67,12 @@ class Market:
         await consent.revoke(person, self.consents[person.identity])
         await self.care.tick()
 
-    async def offer(self, identifier: bytes | None = None, **changes: Any) -> Known:
+    async def offer(self, identifier: bytes | None = None, **changes: Any) -> ListedOffer:
         described = documents.offer_of({**OFFERED, **changes})
         return await client.offer(self.hospital, described, await self.in_days(90), identifier=identifier)
 
     async def order(
-        self, offered: Known, days: int = 60, identifier: bytes | None = None, **changes: Any
+        self, offered: ListedOffer, days: int = 60, identifier: bytes | None = None, **changes: Any
     ) -> client.Placed:
         request = documents.request_of({**ASKED, **changes})
         buyer, until_ms = self.university.identity, await self.in_days(days)

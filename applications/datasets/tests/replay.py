@@ -18,11 +18,11 @@ from consilium.appkit import plugins
 from consilium.applications.datasets import client
 from consilium.applications.datasets.contract.duo import Answer, Asked, Condition
 from consilium.applications.datasets.formats import documents as forms, duos
-from consilium.applications.datasets.formats.documents import Described
+from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import duo_codes, ontology, visa_requirements, visas
 from consilium.applications.datasets.model.ontology import Ontology
-from consilium.applications.datasets.model.visas import Read, Visa
-from consilium.applications.datasets.operations.queries import Known
+from consilium.applications.datasets.model.visas import CheckedVisa, Visa
+from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.applications.datasets.tests.replay_parties import Parties
 from consilium.applications.datasets.tests.replay_sales import Sale
 from consilium.client.operations.charts import research
@@ -52,7 +52,7 @@ class Replay(Adapter):
     def __init__(self, network: Network) -> None:
         super().__init__(network)
         self._parties = Parties(network)
-        self._offered: dict[bytes, Known] = {}
+        self._offered: dict[bytes, ListedOffer] = {}
         self._offering: dict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     # --- what files say -----------------------------------------------------------------------------------------------
@@ -143,7 +143,7 @@ class Replay(Adapter):
         pairs = _json(case, case.files[0])["pairs"]
 
         async def answer(one: Mapping[str, Any]) -> frozenset[str]:
-            judge = await self._judge(Described(duos.terms(one["dataset"])))
+            judge = await self._judge(OfferDescription(duos.terms(one["dataset"])))
             return _words(await judge(duos.asked(one["purpose"]), []))
 
         return dict(zip((one["id"] for one in pairs), await in_parts(pairs, answer), strict=True))
@@ -153,12 +153,12 @@ class Replay(Adapter):
         found = duo_codes.read_release(case.read(case.files[0]))
         return {"rows": found.rows, "with_shorthand": len(found.codes), "unknown_here": list(found.unknown)}
 
-    async def _judge(self, described: Described) -> Any:
+    async def _judge(self, described: OfferDescription) -> Any:
         """What the terms say, once they are offered. The same terms are offered once: an institution has few offers."""
         hospital, terms = self._parties.hospital, codec.encode(described.terms)
         async with self._offering[terms]:
             if terms not in self._offered:
-                self._offered[terms] = await self._parties.offer(hospital, Described(described.terms))
+                self._offered[terms] = await self._parties.offer(hospital, OfferDescription(described.terms))
         offered, state = self._offered[terms], self._parties.diseases
 
         async def judge(asked: Asked, met: Sequence[Condition]) -> Answer:
@@ -321,7 +321,7 @@ def _reason(registered: Mapping[str, Any]) -> str:
 class _ByDay(Mapping[str, str]):
     """What is to be said of a visa on any day, asked by its date. Those that are listed are when it changes."""
 
-    def __init__(self, read: Read) -> None:
+    def __init__(self, read: CheckedVisa) -> None:
         self._read = read
 
     def __getitem__(self, day: str) -> str:

@@ -8,9 +8,9 @@ from typing import Any, Final
 from consilium.appkit import plugins
 from consilium.applications.datasets import client
 from consilium.applications.datasets.contract import Placed
-from consilium.applications.datasets.formats.documents import Described
+from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model.ontology import Ontology
-from consilium.applications.datasets.operations.queries import Known
+from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts import research
 from consilium.client.operations.consent import consent
@@ -98,7 +98,7 @@ class Parties:
         done = await consent.revoke(patient, permitted)
         await patient.rpc.wait(done.id, certified=True)
 
-    async def offer(self, session: Session, described: Described, **more: Any) -> Known:
+    async def offer(self, session: Session, described: OfferDescription, **more: Any) -> ListedOffer:
         """Many at the same time: what they say alike is published once."""
         said = session.identity, described.document
         async with self._publishing:

@@ -16,12 +16,12 @@ from consilium.appkit.cli.inputs import moment
 from consilium.applications.datasets import client, contract
 from consilium.applications.datasets.client import Placed
 from consilium.applications.datasets.formats import documents
-from consilium.applications.datasets.formats.documents import Described
+from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.datasets.model.ontology import Ontology
 from consilium.applications.datasets.operations import queries
-from consilium.applications.datasets.operations.queries import Known
+from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.applications.datasets.tests.replay_parties import CURRENCY, DIGITS, Parties
 from consilium.client.session import Session
 from consilium.formats import money
@@ -36,7 +36,7 @@ class Order:
 
     buyer: Session
     seller: Session
-    offered: Known
+    offered: ListedOffer
     placed: Placed
     parcels: dict[str, bytes] = field(default_factory=dict)
     """What was delivered, by what the file calls it."""
@@ -60,7 +60,7 @@ class Sale:
         self._parties = parties
         self._ontology = ontology
         self._seller = parties.hospital
-        self._offers: dict[str, tuple[Known, Mapping[str, Any]]] = {}
+        self._offers: dict[str, tuple[ListedOffer, Mapping[str, Any]]] = {}
         self._orders: dict[str, Order] = {}
         self._people: dict[str, Person] = {}
         self._after = dict.fromkeys(("hospital", "patients", "returned"), 0)
@@ -172,7 +172,7 @@ class Sale:
 
     async def _accept(self, said: Mapping[str, Any]) -> None:
         order = self._placed(said)
-        other = delivery.seal(token_hex().encode(), order.buyer.wallet.encryption.public)
+        other = delivery.encrypt_table(token_hex().encode(), order.buyer.wallet.encryption.public)
         await client.accept(await self._who(said), order.placed.id, order.parcels.get(said["digest"], other))
 
     async def _dispute(self, said: Mapping[str, Any]) -> None:
@@ -237,13 +237,13 @@ class Sale:
             raise contract.UNKNOWN(f"order {said['order']}")
         return self._orders[said["order"]]
 
-    def _offered(self, said: Mapping[str, Any]) -> tuple[Known, Mapping[str, Any]]:
+    def _offered(self, said: Mapping[str, Any]) -> tuple[ListedOffer, Mapping[str, Any]]:
         """As `_placed`."""
         if said["dataset"] not in self._offers:
             raise contract.UNKNOWN(f"offer {said['dataset']}")
         return self._offers[said["dataset"]]
 
-    def _described(self, said: Mapping[str, Any]) -> Described:
+    def _described(self, said: Mapping[str, Any]) -> OfferDescription:
         """As the file has it, in the bank's money."""
         return documents.offer_of(
             {"smallest": 1, "currency": CURRENCY, **said, "DS": self._diseases(said.get("DS"))}
@@ -263,7 +263,7 @@ class Sale:
         """The table that a file's digest means: what a buyer has opened."""
         for order in self._orders.values():
             if digest is not None and digest in order.parcels:
-                return delivery.opened(order.parcels[digest], order.buyer.wallet.encryption)
+                return delivery.decrypt_table(order.parcels[digest], order.buyer.wallet.encryption)
         return None if digest is None else digest.encode()
 
 

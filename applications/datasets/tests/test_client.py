@@ -163,7 +163,7 @@ async def test_only_the_very_file_is_accepted() -> None:
     async with market(people=3) as there:
         placed = await there.order(await there.offer())
         await client.deliver(there.hospital, placed.id, there.rows())
-        other = delivery.seal(b"person,diagnosis,age\n", there.university.wallet.encryption.public)
+        other = delivery.encrypt_table(b"person,diagnosis,age\n", there.university.wallet.encryption.public)
         assert await code_of(client.accept(there.university, placed.id, other)) == "datasets.other_content"
         assert await code_of(client.accept(there.university, placed.id, other[:-1])) == "datasets.not_seen"
         await client.dispute(there.university, placed.id)

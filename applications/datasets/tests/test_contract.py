@@ -60,7 +60,7 @@ def test_looking_for_wider_diseases_is_paid_for() -> None:
     go(world, *((NORTH, cases.placing(f"MONDO:{one}", f"MONDO:{one + 1}")) for one in range(40)))
     offered = contract.offer_of(world.state, cases.OFFER, world.time_ms)
     paid: list[int] = []
-    contract.answer_of(world.state, offered, cases.asking(diseases=["MONDO:0"]), [], paid.append)
+    contract.evaluate_request(world.state, offered, cases.asking(diseases=["MONDO:0"]), [], paid.append)
     assert sum(paid) >= 40 * contract.DISEASE_WEIGHT
 
 

@@ -15,7 +15,7 @@ TABLE = f"Patient;Diagnosis;age\r\n{ANN.hex().upper()};Größe 2;52\r\n;;\r\n"
 
 
 def read(raw: bytes) -> list[Row]:
-    return delivery.as_offered(delivery.read_table(raw, bytes.fromhex), FIELDS)
+    return delivery.match_offered_columns(delivery.read_table(raw, bytes.fromhex), FIELDS)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
@@ -37,7 +37,7 @@ def test_a_workbook_is_no_table() -> None:
 
 def test_a_buyers_spreadsheet_runs_nothing_that_was_delivered() -> None:
     fields = ("note", "=change")
-    table = delivery.made([Row(ANN, {"note": "=1+1", "=change": "-2.5"})], fields)
+    table = delivery.build_table([Row(ANN, {"note": "=1+1", "=change": "-2.5"})], fields)
     assert table.startswith(b"person,note,'=change\n")
     assert table.endswith(b",'=1+1,-2.5\n")
     delivery.require_delivered(table, fields, 1)

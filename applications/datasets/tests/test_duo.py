@@ -106,7 +106,7 @@ def test_a_modifier_more_never_opens_what_was_closed(
     """But for the care of patients, which CC is there to allow."""
     before = duo.decide(terms(permission), asked, met, within)
     after = duo.decide(terms(permission, *modifiers), asked, met, within)
-    assert duo.fault_of(terms(permission, *modifiers)) is None
+    assert duo.validate_terms(terms(permission, *modifiers)) is None
     if before.verdict != "yes" and not ("CC" in modifiers and "care" in asked.aims):
         assert after.verdict != "yes"
     if after.verdict == "no":
@@ -115,12 +115,14 @@ def test_a_modifier_more_never_opens_what_was_closed(
 
 @pytest.mark.parametrize("said", ["IRB", "GRU HMB", "GRU PUB PUB", "PUB GRU"])
 def test_terms_have_one_permission_and_no_code_twice(said: str) -> None:
-    assert duo.fault_of(terms(*said.split())) is not None
+    assert duo.validate_terms(terms(*said.split())) is not None
 
 
 def test_terms_have_what_their_codes_need_and_no_more() -> None:
-    assert duo.fault_of(Terms(["DS"], [], [], None, None)) == "DS and diseases must be given together"
-    assert duo.fault_of(Terms(["GRU"], [], ["DE"], None, None)) == "GS and regions must be given together"
+    assert duo.validate_terms(Terms(["DS"], [], [], None, None)) == "DS and diseases must be given together"
+    assert (
+        duo.validate_terms(Terms(["GRU"], [], ["DE"], None, None)) == "GS and regions must be given together"
+    )
 
 
 def test_a_code_is_known_however_it_is_written() -> None:

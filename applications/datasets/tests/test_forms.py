@@ -153,7 +153,7 @@ def test_data_are_a_table_with_a_patient_in_each_row() -> None:
 
 def test_two_deliveries_cannot_be_put_together() -> None:
     rows = [delivery.Row(bytes([place]) * 16, {"age": str(place)}) for place in range(40)]
-    tables = [delivery.made(rows, ["age"]).decode().splitlines()[1:] for _ in range(2)]
+    tables = [delivery.build_table(rows, ["age"]).decode().splitlines()[1:] for _ in range(2)]
     names = [{line.partition(",")[0] for line in table} for table in tables]
     assert (len(names[0]), names[0] & names[1]) == (40, set())
     assert [line.partition(",")[2] for line in tables[0]] != [line.partition(",")[2] for line in tables[1]]

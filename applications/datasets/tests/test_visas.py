@@ -15,7 +15,7 @@ from joserfc.jwk import ECKey, RSAKey
 
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import visa_requirements, visas
-from consilium.applications.datasets.model.visa_requirements import Demand
+from consilium.applications.datasets.model.visa_requirements import VisaRequirement
 from consilium.applications.datasets.operations import queries, researcher_checks
 from consilium.ledger.errors import Refused
 
@@ -110,12 +110,15 @@ def test_a_condition_is_met_by_another_visa_for_as_long_as_it_counts() -> None:
     asked = {"type": "AffiliationAndRole", "value": "pattern:faculty@*"}
     grant = visas.Visa("Grant", "g", "s", "dac", 0, NOW_S + 9 * DAY_S, only_with=((asked,),))
     role = visas.Visa("AffiliationAndRole", "faculty@uni.example", "s", "so", 0, NOW_S + DAY_S)
-    wanted = Demand("Grant")
+    wanted = VisaRequirement("Grant")
     assert not wanted.is_met([grant], NOW_S)
     assert wanted.is_met([grant, role], NOW_S)
     assert not visa_requirements.counts(grant, [grant, role], NOW_S, 2 * DAY_S)
-    read, request = [visas.Read(grant), visas.Read(role)], documents.request_of({"purpose": "health"})
-    assert researcher_checks.look(read, request, {}, [wanted], TRUSTED, NOW_S).until_s == NOW_S + DAY_S
+    read, request = (
+        [visas.CheckedVisa(grant), visas.CheckedVisa(role)],
+        documents.request_of({"purpose": "health"}),
+    )
+    assert researcher_checks.check_visas(read, request, {}, [wanted], TRUSTED, NOW_S).until_s == NOW_S + DAY_S
     assert visa_requirements.verdicts(read[:1], NOW_S) == ["no: no other visa meets its conditions"]
 
 
@@ -149,16 +152,19 @@ def test_an_approved_user_is_one_whose_visa_says_so() -> None:
         documents.request_of({"purpose": "health", "user": who, "ethics_approval": True})
         for who in ("r-101", "r-202")
     ]
-    assert researcher_checks.look(read, own, named, (), TRUSTED, NOW_S) == (["IRB", "US"], NOW_S + DAY_S)
-    assert researcher_checks.look(read, others, named, (), TRUSTED, NOW_S).met == ["IRB"]
+    assert researcher_checks.check_visas(read, own, named, (), TRUSTED, NOW_S) == (
+        ["IRB", "US"],
+        NOW_S + DAY_S,
+    )
+    assert researcher_checks.check_visas(read, others, named, (), TRUSTED, NOW_S).met == ["IRB"]
     with pytest.raises(Refused, match=f"expired. The trusted issuers are {ISSUER}"):
-        researcher_checks.look(read, own, named, (), TRUSTED, NOW_S + DAY_S)
+        researcher_checks.check_visas(read, own, named, (), TRUSTED, NOW_S + DAY_S)
     with pytest.raises(Refused, match="the offer requires Grant"):
-        researcher_checks.look(read, own, named, [Demand("Grant")], TRUSTED, NOW_S)
+        researcher_checks.check_visas(read, own, named, [VisaRequirement("Grant")], TRUSTED, NOW_S)
 
 
 def test_two_peoples_visas_make_no_researcher() -> None:
     read = visas.read_passport(f"{token()} {token(sub='r-202')}".encode(), TRUSTED)
     request = documents.request_of({"purpose": "health"})
     with pytest.raises(Refused, match="several people"):
-        researcher_checks.look(read, request, {}, (), TRUSTED, NOW_S)
+        researcher_checks.check_visas(read, request, {}, (), TRUSTED, NOW_S)

@@ -26,7 +26,7 @@ from consilium.applications.devices.model.alert_rules import read_rules
 from consilium.applications.devices.model.entries import SALT_BYTES
 from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.alerts import Plan
-from consilium.applications.devices.workflows.hub import asked_by_others, follow
+from consilium.applications.devices.workflows.hub import external_alerts, sync_alerts
 from consilium.client import Session, new_id
 from consilium.ledger.api import Refused
 
@@ -139,9 +139,9 @@ async def watch(
 async def looks_(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """List open alerts with the patient, the rule, the time raised and the current responder."""
     async with opened(session, chosen, book) as known:
-        waiting = await follow(session, known.book)
+        waiting = await sync_alerts(session, known.book)
         found = await client.looks(session, [one.id for one in waiting])
-        others = await asked_by_others(session, known.book, known.owner)
+        others = await external_alerts(session, known.book, known.owner)
         return output.looks(waiting, found, others, await session.tip_ms(), known.zone)
 
 
@@ -155,7 +155,9 @@ async def flag(
         meant = await known.book.ask(partial(alerts.plan_of, name=name))
         now_ms = session.clock_ms
         async with known.book.alone():  # the gateway also raises alerts
-            look = await known.book.change(partial(alerts.ask_for, who=patient, plan=name, now_ms=now_ms))
+            look = await known.book.change(
+                partial(alerts.create_manual_alert, who=patient, plan=name, now_ms=now_ms)
+            )
             await client.flag(session, look, meant.id)
             await known.book.change(partial(alerts.flagged, look=look, flagged_ms=now_ms))
     return Answer(
@@ -175,9 +177,9 @@ async def answer(
 ) -> Answer:
     """Acknowledge an alert as its current responder. The ledger records the acknowledgement."""
     async with opened(session, chosen, book) as known:
-        await follow(session, known.book)
-        others = await asked_by_others(session, known.book, known.owner)
-        meant = await context.looks_meant(known.book, others, look, "flagged" if everything else None)
+        await sync_alerts(session, known.book)
+        others = await external_alerts(session, known.book, known.owner)
+        meant = await context.select_alerts(known.book, others, look, "flagged" if everything else None)
         for one, of in meant.items():
             await client.answer(session, one)
             if of is not None:
@@ -205,9 +207,9 @@ async def close(
 ) -> Answer:
     """Close an alert that needs no further attention."""
     async with opened(session, chosen, book) as known:
-        await follow(session, known.book)
-        others = await asked_by_others(session, known.book, known.owner)
-        meant = await context.looks_meant(known.book, others, look, "answered" if everything else None)
+        await sync_alerts(session, known.book)
+        others = await external_alerts(session, known.book, known.owner)
+        meant = await context.select_alerts(known.book, others, look, "answered" if everything else None)
         for one, of in meant.items():
             await client.close(session, one)
             if of is not None:

@@ -13,8 +13,8 @@ from consilium.appkit import Node, argument, folder_of, identity_id, option
 from consilium.applications.devices.errors import ANOTHERS_BOOK
 from consilium.applications.devices.model.readings import WORD_CHARS_MAX
 from consilium.applications.devices.store import alerts
-from consilium.applications.devices.store.alerts import Look, State
-from consilium.applications.devices.store.database import BOOK_FILE, Book, Owner
+from consilium.applications.devices.store.alerts import State, StoredAlert
+from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase, Owner
 from consilium.client import Session
 from consilium.contracts.api import identity
 from consilium.ledger.api import Refused
@@ -27,7 +27,7 @@ BookOption = Annotated[
     option(
         "--book FILE",
         "The institution's local database of devices and readings.",
-        show_default=f"`{BOOK_FILE}` in the node's folder, or in the current folder",
+        show_default=f"`{DATABASE_FILE}` in the node's folder, or in the current folder",
     ),
 ]
 
@@ -69,10 +69,10 @@ WhoOption = Annotated[
 ]
 
 
-class Opened(NamedTuple):
+class OpenedDatabase(NamedTuple):
     """An institution's open local database and its owner."""
 
-    book: Book
+    book: DeviceDatabase
     owner: Owner
 
     @property
@@ -82,7 +82,7 @@ class Opened(NamedTuple):
 
 
 @asynccontextmanager
-async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[Opened]:
+async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[OpenedDatabase]:
     """Open the local database of the institution that the session represents or works for.
 
     Raises:
@@ -91,15 +91,15 @@ async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIter
     known = await session.identity_of(session.identity)
     who = known.sponsor if known.kind in EMPLOYED and known.sponsor else session.identity
     folder = folder_of(chosen)
-    if path is None and folder is not None and not (folder / BOOK_FILE).exists():
+    if path is None and folder is not None and not (folder / DATABASE_FILE).exists():
         owner = chosen.institution().identity
         if owner != who:
             raise ANOTHERS_BOOK(f"{folder} is a node of {owner.hex()}, but the signer belongs to {who.hex()}")
-    async with Book(path or (folder or Path()) / BOOK_FILE) as book:
-        yield Opened(book, await book.owner(who, zone_here()))
+    async with DeviceDatabase(path or (folder or Path()) / DATABASE_FILE) as book:
+        yield OpenedDatabase(book, await book.owner(who, local_time_zone()))
 
 
-def zone_here() -> str:
+def local_time_zone() -> str:
     """Return this computer's time zone, which determines where each day starts and ends."""
     named = os.environ.get("TZ", "").lstrip(":") or str(LOCALTIME.resolve()).rpartition("zoneinfo/")[2]
     try:
@@ -108,9 +108,9 @@ def zone_here() -> str:
         return "UTC"
 
 
-async def looks_meant(
-    book: Book, others: Iterable[bytes], typed: Sequence[str] | None, state: State | None
-) -> dict[bytes, Look | None]:
+async def select_alerts(
+    book: DeviceDatabase, others: Iterable[bytes], typed: Sequence[str] | None, state: State | None
+) -> dict[bytes, StoredAlert | None]:
     """Select alerts by id prefix, or all alerts in `state`, or else the only open alert.
 
     `others` are alerts raised by other institutions. They map to None because their details are not stored locally.
@@ -121,7 +121,7 @@ async def looks_meant(
     own = await book.ask(alerts.waiting)
     if state is not None:
         return {one.id: one for one in own if one.state == state}
-    known: dict[bytes, Look | None] = {**dict.fromkeys(others), **{one.id: one for one in own}}
+    known: dict[bytes, StoredAlert | None] = {**dict.fromkeys(others), **{one.id: one for one in own}}
     meant = {}
     for text in typed or ("",):
         found = [one for one in known if one.hex().startswith(text.lower())]

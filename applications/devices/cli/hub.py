@@ -36,7 +36,7 @@ from consilium.applications.devices.cli.context import BookOption, DeviceArgumen
 from consilium.applications.devices.store import assignments
 from consilium.applications.devices.store.pruning import KEPT_MS, KEPT_MS_MIN
 from consilium.applications.devices.workflows import listener, proofs
-from consilium.applications.devices.workflows.hub import Done, Gateway, is_away
+from consilium.applications.devices.workflows.hub import Gateway, TickResult, is_network_outage
 from consilium.client import Session, Wallet, free_path, read_given, save, write_new
 from consilium.ledger.api import Refused
 
@@ -102,22 +102,22 @@ async def gateway(
             except Refused as refusal:
                 raise Refused(refusal.code, f"{path}: {refusal.detail}") from None
             wrong += [{"file": str(path), **one} for one in found]
-            so_far = output.taken(tally, wrong, Done(0, 0, ()))
+            so_far = output.taken(tally, wrong, TickResult(0, 0, ()))
             report.stands(so_far.value, partial(say, text=str(so_far.shown)))
         if listen is not None:
             port = await stack.enter_async_context(listener.serving(at, listen, known.zone, tally))
             report.note(f"listening on {listener.HOST}:{port}; press Ctrl-C to stop. {output.NOT_WOKEN}")
-            await _for_ever(at, report, tally)
+            await _run_every_minute(at, report, tally)
         if not files:
             async with asyncio.TaskGroup() as tasks:
-                ticking = tasks.create_task(_for_ever(at, report, tally))
+                ticking = tasks.create_task(_run_every_minute(at, report, tally))
                 await listener.take_input(at, sys.stdin.buffer, known.zone, tally)
                 ticking.cancel()
         done = await at.tick(is_last=True)
     return output.taken(tally, wrong, done)
 
 
-async def _for_ever(at: Gateway, report: Report, tally: listener.Tally) -> None:
+async def _run_every_minute(at: Gateway, report: Report, tally: listener.Tally) -> None:
     """Run the gateway's periodic work every minute, retrying while the network is unreachable."""
     minute, is_told = 0, False
     while True:
@@ -126,18 +126,18 @@ async def _for_ever(at: Gateway, report: Report, tally: listener.Tally) -> None:
             try:
                 done = await at.tick()
             except Refused as refusal:
-                if not is_away(refusal):
+                if not is_network_outage(refusal):
                     raise
                 if not is_told:
                     report.note(f"{refusal}: incoming readings are stored and will be anchored later")
                 is_told = True
             else:
                 is_told = False
-                _say(report, done, tally)
+                _report_minute(report, done, tally)
         await asyncio.sleep(LOOK_EVERY_S)
 
 
-def _say(report: Report, done: Done, tally: listener.Tally) -> None:
+def _report_minute(report: Report, done: TickResult, tally: listener.Tally) -> None:
     told = output.minute(done, tally)
     if told:
         report.note(told)

@@ -12,26 +12,26 @@ from msgspec import to_builtins
 from consilium.appkit import Answer, Whole, error_value, naming, table, when
 from consilium.applications.devices import contract
 from consilium.applications.devices.client import KnownGateway
-from consilium.applications.devices.model.acceptance import Verdict, run_told
+from consilium.applications.devices.model.acceptance import Verdict, device_run_number
 from consilium.applications.devices.model.entries import Came
 from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC, kind_of
 from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.serial_numbers import printed
 from consilium.applications.devices.model.units import shown
-from consilium.applications.devices.store.alerts import Look, Plan
-from consilium.applications.devices.store.days import Gap, Kept, Mark
+from consilium.applications.devices.store.alerts import Plan, StoredAlert
+from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.store.patients import Row
-from consilium.applications.devices.workflows.hub import Done
+from consilium.applications.devices.workflows.hub import TickResult
 from consilium.applications.devices.workflows.listener import Tally
-from consilium.applications.devices.workflows.proofs import Proved
+from consilium.applications.devices.workflows.proofs import VerifiedEntry
 
 NOT_WOKEN: Final = "This program does not page staff: check for alerts as often as your patients need."
 WRONG_SHOWN_MAX: Final = 20
 _SAID: Final = {
-    Mark.LATE: "late",
-    Mark.OUT_OF_ORDER: "out of order",
-    Mark.UNTIMED: "time of arrival",
-    Mark.CONTRADICTS: "conflicting value: the first one is used",
+    ReadingFlag.LATE: "late",
+    ReadingFlag.OUT_OF_ORDER: "out of order",
+    ReadingFlag.UNTIMED: "time of arrival",
+    ReadingFlag.CONTRADICTS: "conflicting value: the first one is used",
 }
 
 
@@ -126,7 +126,7 @@ def _remark(row: Row) -> str:
 
 def readings(
     title: str,
-    kept: Sequence[Kept],
+    kept: Sequence[StoredReading],
     gaps: Sequence[Gap],
     refused: Sequence[tuple[str, str, int]],
     zone: ZoneInfo,
@@ -146,10 +146,10 @@ def readings(
     value = {
         "readings": [
             {
-                "taken_ms": None if Mark.UNTIMED in one.marks else one.moment_ms,
+                "taken_ms": None if ReadingFlag.UNTIMED in one.marks else one.moment_ms,
                 "arrived_ms": one.reading.arrived_ms,
                 "device": one.reading.device[0],
-                "run": run_told(one.run),
+                "run": device_run_number(one.run),
                 "number": one.number if one.reading.number is not None else None,
                 "values": [
                     {
@@ -168,7 +168,7 @@ def readings(
         ],
         "missing": [
             {
-                "run": run_told(gap.run),
+                "run": device_run_number(gap.run),
                 "first": gap.first,
                 "last": gap.last,
                 "since_ms": gap.since_ms,
@@ -186,7 +186,7 @@ def readings(
 
 
 def looks(
-    waiting: Sequence[Look],
+    waiting: Sequence[StoredAlert],
     known: Sequence[contract.Look | None],
     others: Mapping[bytes, contract.Look],
     now_ms: int,
@@ -227,7 +227,7 @@ def looks(
     return Answer(value, table(title, ("look", "patient", "why", "since", "open for", ""), rows))
 
 
-def answered(meant: Mapping[bytes, Look | None], others: Mapping[bytes, contract.Look]) -> Answer:
+def answered(meant: Mapping[bytes, StoredAlert | None], others: Mapping[bytes, contract.Look]) -> Answer:
     """Format the alerts that the user has just acknowledged."""
     value = [
         {
@@ -296,7 +296,7 @@ def gateways(found: Sequence[KnownGateway], now_ms: int, zone: ZoneInfo) -> Answ
     return Answer(value, table(f"{len(rows)} gateways", columns, rows))
 
 
-def taken(tally: Tally, wrong: Sequence[dict[str, Any]], done: Done) -> Answer:
+def taken(tally: Tally, wrong: Sequence[dict[str, Any]], done: TickResult) -> Answer:
     """Summarise what a gateway received, anchored and recorded before it stopped."""
     counted = tally.value
     told = [f"{count} {word}" for word, count in tally.verdicts.items() if word != Verdict.REFUSED]
@@ -328,14 +328,14 @@ def taken(tally: Tally, wrong: Sequence[dict[str, Any]], done: Done) -> Answer:
     return Answer(value, "\n".join(told) or "nothing to do")
 
 
-def minute(done: Done, tally: Tally) -> str:
+def minute(done: TickResult, tally: Tally) -> str:
     """Summarise one minute of gateway activity and reset the tally. Return an empty string if nothing happened."""
     came = ", ".join(f"{count} {word}" for word, count in tally.verdicts.items() if count)
     tally.verdicts.clear()
     return "; ".join(filter(None, (came, _done(done))))
 
 
-def _done(done: Done) -> str:
+def _done(done: TickResult) -> str:
     kept = [one for one in done.recorded if one.refusal is None]
     parts = [f"{done.flagged} alerts raised"] if done.flagged else []
     parts += [f"{len(kept)} days in the charts"] if kept else []
@@ -345,7 +345,7 @@ def _done(done: Done) -> str:
     return "; ".join(parts)
 
 
-def proved(found: Proved) -> Answer:
+def proved(found: VerifiedEntry) -> Answer:
     """Format the result of verifying a proof."""
     first_ms, after_ms = found.first * contract.MINUTE_MS, (found.last + 1) * contract.MINUTE_MS
     value = {

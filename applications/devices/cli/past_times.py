@@ -21,7 +21,7 @@ HELP: Final = "2026-03-02, '2026-03-02 9:15', 9:15 for today, or 2h for two hour
 _DURATION: Final = re.compile(r"[0-9]+[a-z]")
 
 
-class Past(NamedTuple):
+class PastTime(NamedTuple):
     """A parsed time that is resolved later, when the current time and the patients' time zone are known."""
 
     typed: str
@@ -43,16 +43,16 @@ class Past(NamedTuple):
         return at(datetime.combine(self.day or day_of(now_ms, zone), self.clock), zone)
 
 
-def past(text: str) -> Past:
+def past(text: str) -> PastTime:
     """Parse a typed time. Raises `cli.bad_value` if it is invalid."""
     typed = " ".join(text.split())
     if _DURATION.fullmatch(typed):
-        return Past(typed, ago_ms=duration(typed))
+        return PastTime(typed, ago_ms=duration(typed))
     day, clock = typed_dates.split(typed) or ("", typed)
     try:
         if not day and ":" not in clock:
             raise ValueError(typed)
-        read = Past(
+        read = PastTime(
             typed, None, typed_dates.parse_day(day) if day else None, typed_dates.parse_clock(clock or "0:00")
         )
         if read.day:

@@ -20,11 +20,11 @@ from consilium.appkit import (
 )
 from consilium.applications.devices.cli import output, plot_commands
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
-from consilium.applications.devices.cli.past_times import HELP as past_times, Past, past
+from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.errors import NOT_A_PATIENT
 from consilium.applications.devices.model.acceptance import Binding
 from consilium.applications.devices.store import assignments, patients
-from consilium.applications.devices.store.days import Kept, gaps, readings
+from consilium.applications.devices.store.days import StoredReading, gaps, readings
 from consilium.client import Session, general_compartment, lacks_reason
 from consilium.contracts.api import DAY_MS, classes, identity
 from consilium.ledger.api import Refused, codec
@@ -35,7 +35,7 @@ app = group()
 
 PatientOption = Annotated[bytes | None, variant(options.Patient)]
 SinceOption = Annotated[
-    Past | None, option("--since TIME", f"The start time: {past_times}", parser=past, show_default="now")
+    PastTime | None, option("--since TIME", f"The start time: {past_times}", parser=past, show_default="now")
 ]
 
 
@@ -97,8 +97,10 @@ async def readings_(
     Without `--since`, it lists the last two days.
     """
 
-    def look(file: Any, since_ms: int) -> tuple[str, list[Kept], list[Any], list[tuple[str, str, int]]]:
-        number = None if device is None else assignments.named(file, device)
+    def look(
+        file: Any, since_ms: int
+    ) -> tuple[str, list[StoredReading], list[Any], list[tuple[str, str, int]]]:
+        number = None if device is None else assignments.require_device(file, device)
         people = [patient] if patient is not None else []
         if number is not None and patient is None:
             people = list({one.person for one in assignments.bindings_of(file, number)})
@@ -176,9 +178,9 @@ async def bind(
     now_ms = session.clock_ms
 
     def write(file: Any, binding: Binding) -> tuple[int, str, list[str], bool]:
-        known, near = assignments.meant(file, device), []
+        known, near = assignments.find_device(file, device), []
         if known is None:
-            near = assignments.near_to(file, device)
+            near = assignments.similar_serials(file, device)
             known = assignments.new_device(file, (device,))
         others = {one.person for one in assignments.bindings_of(file, known)} - {patient}
         assignments.bind(file, known, binding, now_ms)
@@ -219,7 +221,7 @@ async def release(
     chosen: Node,
     device: DeviceArgument,
     at: Annotated[
-        Past | None,
+        PastTime | None,
         option("--at TIME", f"When it was returned: {past_times}", parser=past, show_default="now"),
     ] = None,
     *,
@@ -231,7 +233,7 @@ async def release(
         until_ms = now_ms if at is None else at.ms(now_ms, known.zone)
 
         def write(file: Any) -> tuple[str, Binding]:
-            number = assignments.named(file, device)
+            number = assignments.require_device(file, device)
             return assignments.label_of(file, number), assignments.release(file, number, until_ms, now_ms)
 
         device, was = await known.book.change(write, of_devices=True)
@@ -250,7 +252,7 @@ async def stop(session: Session, chosen: Node, device: DeviceArgument, *, book: 
     now_ms = session.clock_ms
 
     def write(file: Any) -> str:
-        number = assignments.named(file, device)
+        number = assignments.require_device(file, device)
         assignments.revoke(file, number, now_ms, now_ms)
         return assignments.label_of(file, number)
 

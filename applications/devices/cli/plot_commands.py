@@ -24,14 +24,14 @@ from consilium.appkit import (
     wall_ms,
 )
 from consilium.applications.devices.cli import plot_selection, plots
-from consilium.applications.devices.cli.context import BookOption, opened, zone_here
-from consilium.applications.devices.cli.past_times import HELP as past_times, Past, past
-from consilium.applications.devices.cli.plot_descriptions import Plot, Target, described
+from consilium.applications.devices.cli.context import BookOption, local_time_zone, opened
+from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
+from consilium.applications.devices.cli.plot_descriptions import Plot, Target, describe_plot
 from consilium.applications.devices.formats.readers import read
 from consilium.applications.devices.model.readings import Reading
 from consilium.applications.devices.model.timestamps import HOUR_MS, at, day_of
 from consilium.applications.devices.store import assignments, days
-from consilium.applications.devices.store.days import Kept, Mark
+from consilium.applications.devices.store.days import ReadingFlag, StoredReading
 from consilium.client import Session, read_given, write_new
 from consilium.ledger.api import Refused
 
@@ -50,7 +50,7 @@ WhatOption = Annotated[
         show_default="the most frequent measurement",
     ),
 ]
-SinceOption = Annotated[Past | None, option("--since TIME", f"The start time: {past_times}", parser=past)]
+SinceOption = Annotated[PastTime | None, option("--since TIME", f"The start time: {past_times}", parser=past)]
 DaysOption = Annotated[int | None, option("--days DAYS", "How many days.", min=1, max=3_660)]
 TargetOption = Annotated[
     str,
@@ -84,13 +84,13 @@ async def plot(
         first_ms, end_ms = _bounds(now_ms if since is None else since.ms(now_ms, zone), days_ or 1, zone)
         until_ms = min(end_ms, max(now_ms, first_ms + 1))  # do not show the future as a gap
 
-        def look(file: Any) -> tuple[list[Kept], list[days.Gap]]:
+        def look(file: Any) -> tuple[list[StoredReading], list[days.Gap]]:
             found = days.readings(file, assignments.known_person(file, patient), first_ms, until_ms)
             return found, days.gaps(file, found)
 
         kept, missing = await known.book.ask(look)
     drawn = dict(plot_selection.plots(kept, missing, first_ms, until_ms, zone, wanted))
-    return _written(drawn, what, out, partial(plots.draw, form=form, dark=dark))
+    return _write_plot(drawn, what, out, partial(plots.draw, form=form, dark=dark))
 
 
 @reported
@@ -110,7 +110,7 @@ def plot_file(
     dark: DarkOption = False,
 ) -> Answer:
     """Plot the readings in a file and mark the gaps. Needs no node, and defaults to the whole file."""
-    form, wanted, place = _form(out), _target(target), _zone(zone or zone_here())
+    form, wanted, place = _form(out), _target(target), _zone(zone or local_time_zone())
     kept = _as_kept(read(read_given(file, FILE_BYTES_MAX), place).readings)
     if not kept:
         raise Refused("cli.bad_value", f"{file}: no reading in it has a time")
@@ -118,13 +118,13 @@ def plot_file(
     first_ms, until_ms = _span(kept, since_ms, days_, place)
     kept = [one for one in kept if first_ms <= one.moment_ms < until_ms]
     drawn = dict(plot_selection.plots(kept, (), first_ms, until_ms, place, wanted))
-    return _written(drawn, what, out, partial(plots.draw, form=form, dark=dark))
+    return _write_plot(drawn, what, out, partial(plots.draw, form=form, dark=dark))
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _written(drawn: Mapping[str, Plot], what: str, out: Path, draw: Callable[[Plot], bytes]) -> Answer:
+def _write_plot(drawn: Mapping[str, Plot], what: str, out: Path, draw: Callable[[Plot], bytes]) -> Answer:
     """Write the selected plot to a file and return its text description."""
     if not drawn:
         raise Refused("cli.bad_value", "there are no readings in this period")
@@ -132,7 +132,7 @@ def _written(drawn: Mapping[str, Plot], what: str, out: Path, draw: Callable[[Pl
         raise Refused("cli.bad_value", f"--what {what[:40]}: choose one of {', '.join(drawn)}")
     name = what or max(drawn, key=lambda one: max(series.readings for series in drawn[one].series))
     write_new(out, draw(drawn[name]))
-    said = described(drawn[name])
+    said = describe_plot(drawn[name])
     others = [one for one in drawn if one != name]
     more = f" There is also {', '.join(others)}: see --what." if others else ""
     return Answer({"file": str(out), "what": name, "others": others, "words": said}, f"{out}: {said}{more}")
@@ -169,7 +169,9 @@ def _bounds(since_ms: int, count: int, zone: ZoneInfo) -> tuple[int, int]:
     return at(first, zone), at(first + timedelta(days=count), zone)
 
 
-def _span(kept: Sequence[Kept], since_ms: int | None, count: int | None, zone: ZoneInfo) -> tuple[int, int]:
+def _span(
+    kept: Sequence[StoredReading], since_ms: int | None, count: int | None, zone: ZoneInfo
+) -> tuple[int, int]:
     """Return the period to plot: whole days, or the exact span of a short continuous recording."""
     first_ms = min(one.moment_ms for one in kept)
     last_ms = max(one.moment_ms for one in kept)
@@ -179,9 +181,11 @@ def _span(kept: Sequence[Kept], since_ms: int | None, count: int | None, zone: Z
     return _bounds(start_ms, count or max(1, (day_of(last_ms, zone) - day_of(start_ms, zone)).days + 1), zone)
 
 
-def _as_kept(readings: Sequence[Reading]) -> list[Kept]:
+def _as_kept(readings: Sequence[Reading]) -> list[StoredReading]:
     """Convert a file's readings to the local database's form, skipping those without a time."""
     timed = [(one.moment_ms, one) for one in readings]
     return [
-        Kept(0, 0, number, ms, Mark(0), 0, 1, one) for number, (ms, one) in enumerate(timed) if ms is not None
+        StoredReading(0, 0, number, ms, ReadingFlag(0), 0, 1, one)
+        for number, (ms, one) in enumerate(timed)
+        if ms is not None
     ]

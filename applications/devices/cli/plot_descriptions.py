@@ -93,7 +93,7 @@ class Plot:
         return [*gaps(one), *((since, until) for since, until in edges if until - since > limit)]
 
 
-def described(plot: Plot) -> str:
+def describe_plot(plot: Plot) -> str:
     """Describe the plot in sentences."""
     return " ".join(_sentences(plot))
 

@@ -11,17 +11,17 @@ from msgspec.structs import replace
 
 from consilium.applications.devices.cli.plot_descriptions import Plot, Target
 from consilium.applications.devices.model import measurements
-from consilium.applications.devices.model.measurements import Kind, kind_of
+from consilium.applications.devices.model.measurements import MeasurementType, kind_of
 from consilium.applications.devices.model.series import series_of
-from consilium.applications.devices.store.days import Gap, Kept, Mark
+from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 
 TOGETHER: Final = (measurements.SYSTOLIC, measurements.DIASTOLIC)
-TARGETS: Final[dict[Kind, Target]] = {measurements.GLUCOSE: (Decimal(70), Decimal(180))}
+TARGETS: Final[dict[MeasurementType, Target]] = {measurements.GLUCOSE: (Decimal(70), Decimal(180))}
 """Default target ranges. Source: the 2019 consensus on time in range."""
 
 
 def plots(
-    kept: Sequence[Kept],
+    kept: Sequence[StoredReading],
     missing: Sequence[Gap],
     since_ms: int,
     until_ms: int,
@@ -46,13 +46,13 @@ def plots(
                 zone=zone,
                 target=target or _in_unit(group[0], series[0].unit),
                 missing=[(one.since_ms, one.until_ms) for one in missing if one.device in devices],
-                late=[one.moment_ms for one in own if Mark.LATE in one.marks],
+                late=[one.moment_ms for one in own if ReadingFlag.LATE in one.marks],
                 corrected=[one.moment_ms for one in own if one.moved_ms],
             ),
         )
 
 
-def _in_unit(kind: Kind, unit: str) -> Target | None:
+def _in_unit(kind: MeasurementType, unit: str) -> Target | None:
     """Return a measurement's default target range in the given unit."""
     if kind not in TARGETS:
         return None

@@ -20,9 +20,9 @@ from statistics import fmean
 from typing import Any, Final, Literal
 from xml.sax.saxutils import escape
 
-from consilium.applications.devices.cli.plot_descriptions import Plot, described, length
+from consilium.applications.devices.cli.plot_descriptions import Plot, describe_plot, length
 from consilium.applications.devices.errors import NO_PLOTS
-from consilium.applications.devices.model.measurements import Kind
+from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.series import Series
 from consilium.applications.devices.model.timestamps import HOUR_MS
 from consilium.formats import day_of
@@ -56,7 +56,7 @@ LANE: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class ColourTheme:
     """The colours of a plot, by role."""
 
     page: str
@@ -68,10 +68,10 @@ class Look:
     lines: tuple[str, ...]
 
 
-LIGHT: Final = Look(
+LIGHT: Final = ColourTheme(
     "#ffffff", "#1f2328", "#59636e", "#e4e7eb", "#cbd0d7", "#e6f3ea", ("#0b5cad", "#b04a00", "#5b3a8e")
 )
-DARK: Final = Look(
+DARK: Final = ColourTheme(
     "#15181c", "#e8eaed", "#a6aeb8", "#2c3138", "#474e58", "#1b3024", ("#7cb8ff", "#ffb066", "#cbb2f5")
 )
 MARKERS: Final = ("o", "s", "^")
@@ -86,7 +86,7 @@ def draw(plot: Plot, form: Literal["png", "svg"] = "png", *, dark: bool = False)
         from matplotlib.figure import Figure
     except ImportError:
         raise NO_PLOTS("pip install 'consilium[plots]'") from None
-    look, words = DARK if dark else LIGHT, described(plot)
+    look, words = DARK if dark else LIGHT, describe_plot(plot)
     lanes = [(name, times) for name, times in (("late", plot.late), ("corrected", plot.corrected)) if times]
     settings = {"font.size": 9.5, "hatch.linewidth": 0.6, "svg.fonttype": "none", "svg.hashsalt": "consilium"}
     with matplotlib.rc_context(settings), io.BytesIO() as file:
@@ -113,7 +113,7 @@ def draw(plot: Plot, form: Literal["png", "svg"] = "png", *, dark: bool = False)
 class _Drawing:
     """Draws the series, target range and gaps on the main axes."""
 
-    def __init__(self, plot: Plot, look: Look, axes: Any) -> None:
+    def __init__(self, plot: Plot, look: ColourTheme, axes: Any) -> None:
         self.plot = plot
         self.look = look
         self.axes = axes
@@ -224,11 +224,11 @@ class _Drawing:
             floor = place + height / 2
 
 
-def _short(kind: Kind) -> str:
+def _short(kind: MeasurementType) -> str:
     return kind.title.split()[0].lower()
 
 
-def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, look: Look) -> None:
+def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, look: ColourTheme) -> None:
     """Draw a row of markers below the main axes."""
     axes.set_facecolor(look.page)
     axes.vlines([_time(time_ms) for time_ms in times_ms], 0.25, 0.75, color=look.ink, lw=1.2)
@@ -239,7 +239,7 @@ def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, look: Look)
     axes.text(1.012, 0.5, name, transform=axes.transAxes, color=look.ink, size=9, va="center")
 
 
-def _time_axis(every: Sequence[Any], plot: Plot, look: Look) -> None:
+def _time_axis(every: Sequence[Any], plot: Plot, look: ColourTheme) -> None:
     """Label the lowest axis with the patient's local times."""
     ticks = _ticks(plot)
     for axes in every:
@@ -263,10 +263,10 @@ def _ticks(plot: Plot) -> list[tuple[datetime, str]]:
         begun = (first.replace(tzinfo=None) - midnight) // timedelta(seconds=step)
         found = [midnight + timedelta(seconds=step * (begun + one)) for one in range(TICKS_MAX + 2)]
     moments = [(one.replace(tzinfo=plot.zone), one) for one in found]
-    return [(moment, _said(one, length_ms)) for moment, one in moments if first <= moment <= last]
+    return [(moment, _tick_label(one, length_ms)) for moment, one in moments if first <= moment <= last]
 
 
-def _said(moment: datetime, length_ms: int) -> str:
+def _tick_label(moment: datetime, length_ms: int) -> str:
     """Format a tick label with the precision that suits the plot's length."""
     if length_ms <= 26 * HOUR_MS or moment.hour or moment.minute:
         return f"{moment:%H:%M:%S}" if moment.second or length_ms < HOUR_MS // 6 else f"{moment:%H:%M}"
@@ -304,14 +304,14 @@ def _unbroken(one: Series, missing: Sequence[tuple[int, int]]) -> Iterator[list[
         while waiting and waiting[0][1] < middle:
             waiting.popleft()
         if part and waiting and waiting[0][0] < middle:
-            yield _fewer(part)
+            yield _downsample(part)
             part = []
         part.append((time_ms, float(number)))
     if part:
-        yield _fewer(part)
+        yield _downsample(part)
 
 
-def _fewer(part: list[tuple[int, float]]) -> list[tuple[int, float]]:
+def _downsample(part: list[tuple[int, float]]) -> list[tuple[int, float]]:
     """Downsample by keeping the minimum and maximum of each group of points, in time order."""
     width = 2 * -(-len(part) // POINTS_DRAWN_MAX)
     if width <= 2:

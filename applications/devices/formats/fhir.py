@@ -89,8 +89,8 @@ def _use(document: Document, found: Found, zone: tzinfo) -> DeviceUse:
     period, moment = said["timingPeriod"], said["timingDateTime"]
     until = _time(period["end"], zone)
     return DeviceUse(
-        device=fhir_references.referred(document, found, said["device"]),
-        person=fhir_references.referred(document, found, said["subject"]),
+        device=fhir_references.target_names(document, found, said["device"]),
+        person=fhir_references.target_names(document, found, said["subject"]),
         since_ms=_time(period["start"] or moment, zone)[0],
         until_ms=until[1] or until[0],
         status=said["status"].text(),
@@ -103,7 +103,7 @@ def _metric(document: Document, found: Found, zone: tzinfo) -> Metric:
     calibrated = [_time(one["time"], zone)[0] for one in said["calibration"]]
     return Metric(
         names=fhir_references.names(found),
-        device=fhir_references.referred(document, found, said["source"] or said["device"]),  # since R5
+        device=fhir_references.target_names(document, found, said["source"] or said["device"]),  # since R5
         kind=fhir_references.codes(said["type"]),
         unit=next(iter(units), ""),
         calibrated_ms=max(filter(None, calibrated), default=None),

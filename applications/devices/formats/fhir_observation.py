@@ -63,7 +63,7 @@ class Observation:
     # --- device and gateway -------------------------------------------------------------------------------------------
 
     def _referred(self, reference: Member) -> Names:
-        return fhir_references.referred(self.document, self.found, reference)
+        return fhir_references.target_names(self.document, self.found, reference)
 
     @cached_property
     def device(self) -> Names:
@@ -71,7 +71,7 @@ class Observation:
         part = self.document.follow(self.said["device"].value, self.found)
         whole: Names = ()
         if part is not None and part.kind == "DeviceMetric":
-            whole = fhir_references.referred(self.document, part, fhir_references.member(part)["source"])
+            whole = fhir_references.target_names(self.document, part, fhir_references.member(part)["source"])
         return fhir_references.bounded((*whole, *self._referred(self.said["device"])))
 
     @cached_property
@@ -121,7 +121,7 @@ class Observation:
     def clock(self) -> ClockNote | None:
         """Return the clock comparison, or None if the device's clock is the more accurate and needs no correction."""
         device, gateway = self.device, self.gateway
-        if fhir_references.means(self.document, self.found, self.said["subject"], "Device"):
+        if fhir_references.refers_to_type(self.document, self.found, self.said["subject"], "Device"):
             device, gateway = (
                 self._referred(self.said["subject"]),
                 self.device,
@@ -164,7 +164,7 @@ class Observation:
 
     def remarks(self) -> Iterator[Remark]:
         """Yield the non-numeric content as remarks."""
-        for about, says in fhir_values.words(self.said, self.code):
+        for about, says in fhir_values.non_numeric_values(self.said, self.code):
             yield Remark(device=self.device, taken_ms=self.taken[0], about=about, says=says)
 
     def _reading(self) -> Reading:
@@ -173,7 +173,9 @@ class Observation:
         numbered = next(filter(None, map(_NUMBERED.fullmatch, names)), None)
         status = self.said["status"].word(STATES) or "unknown"
         is_trial = any(one["code"].text() == TRIAL for one in self.said["meta"]["security"])
-        is_person = not fhir_references.means(self.document, self.found, self.said["subject"], "Device")
+        is_person = not fhir_references.refers_to_type(
+            self.document, self.found, self.said["subject"], "Device"
+        )
         return Reading(
             device=self.device,
             run=int(numbered[1]) if numbered else 0,

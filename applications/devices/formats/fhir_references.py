@@ -35,7 +35,7 @@ def codes(concept: Member) -> Names:
     return bounded(concept.codes())
 
 
-def referred(document: Document, source: Found, reference: Member) -> Names:
+def target_names(document: Document, source: Found, reference: Member) -> Names:
     """Return the names of a Reference's target, whether or not the document contains it."""
     target = document.follow(reference.value, source)
     known = [] if target is None else list(names(target) or filter(None, [target.full_url]))
@@ -49,7 +49,7 @@ def referred(document: Document, source: Found, reference: Member) -> Names:
     return bounded(known)
 
 
-def means(document: Document, source: Found, reference: Member, kind: str) -> bool:
+def refers_to_type(document: Document, source: Found, reference: Member, kind: str) -> bool:
     """Return whether a Reference points to a resource of this type."""
     target = document.follow(reference.value, source)
     if target is not None:

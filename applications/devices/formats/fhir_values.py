@@ -37,7 +37,7 @@ def numbers(said: Member, code: Names) -> tuple[Value, ...]:
     return values
 
 
-def words(said: Member, code: Names) -> Iterator[tuple[Names, Names]]:
+def non_numeric_values(said: Member, code: Names) -> Iterator[tuple[Names, Names]]:
     """Yield the code and the coded or text value of each non-numeric part of an Observation."""
     for one, about in ((said, code), *((one, codes(one["code"])) for one in said["component"])):
         value = next((one[name] for name in WORDS if one[name]), None)

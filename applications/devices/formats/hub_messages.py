@@ -31,11 +31,11 @@ from consilium.applications.devices.model.measurements import (
     KINDS,
     PULSE,
     SYSTOLIC,
-    Kind,
+    MeasurementType,
     measured,
 )
 from consilium.applications.devices.model.readings import ClockNote, Reading, Value, Word
-from consilium.applications.devices.model.timestamps import at, shown_by_a_clock
+from consilium.applications.devices.model.timestamps import at, device_clock_ms
 from consilium.applications.devices.model.units import UNITS, ucum
 from consilium.formats import dates
 from consilium.ledger.api import codec
@@ -50,7 +50,7 @@ SECONDS_MAX: Final = 250_000_000_000
 """The year 9892. Later times are clamped to this."""
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
-Written = Any
+RawValue = Any
 """A number or string in the sender's own notation."""
 
 
@@ -60,14 +60,14 @@ class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     device: Word | int
     run: Count | None = None
     number: Count | None = None
-    taken: Written = None
-    value: Written = msgspec.UNSET
+    taken: RawValue = None
+    value: RawValue = msgspec.UNSET
     """A single value, or several by kind as in `values`."""
-    values: dict[str, Written] | None = None
+    values: dict[str, RawValue] | None = None
     unit: Word | None = None
     kind: Word | None = None
-    clock: Written = msgspec.UNSET
-    arrived: Written = None
+    clock: RawValue = msgspec.UNSET
+    arrived: RawValue = None
     gateway: Word | None = None
     use_clock: bool = False
     """Accepted but ignored, because the latest clock comparison is always applied."""
@@ -97,7 +97,7 @@ def read_line(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote
     return found
 
 
-def is_of_a_device(raw: bytes) -> bool:
+def is_device_line(raw: bytes) -> bool:
     """Return whether the input looks like a compact line: it names a device and is not a document."""
     found = _members(raw)
     return "device" in found and not _is_document(found)
@@ -110,7 +110,7 @@ def _read(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
         if _is_document(_members(raw)):
             found = readers.read(raw, zone)
             return [*found.clocks, *found.readings]
-        raise BAD_LINE(_told(str(error))) from None
+        raise BAD_LINE(_explain_error(str(error))) from None
     arrived_ms = _arrived(line.arrived, zone) or now_ms
     device, gateway = (str(line.device),), (line.gateway,) if line.gateway else ()
     if line.clock is not msgspec.UNSET:
@@ -131,7 +131,7 @@ def _read(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
     ]
 
 
-def _told(error: str) -> str:
+def _explain_error(error: str) -> str:
     """Rephrase a JSON decoder error for the author of the line."""
     if found := _MEMBER.match(error):
         return f"`{found[2]}` must be {_SAYS.get(found[2], 'a short text')}"
@@ -173,7 +173,7 @@ def _pressures(text: str, unit: str) -> tuple[Value, ...]:
     )
 
 
-def _value(name: str, written: Written, unit: str) -> Value:
+def _value(name: str, written: RawValue, unit: str) -> Value:
     number, bound, own = _number(name or "value", written)
     unit = own or unit
     code = ucum(unit)
@@ -186,7 +186,7 @@ def _value(name: str, written: Written, unit: str) -> Value:
     return Value(kind=(f"|{name or 'unknown'}",), number=number, unit=code, bound=bound)
 
 
-def _number(member: str, written: Written) -> tuple[Decimal | None, str, str]:
+def _number(member: str, written: RawValue) -> tuple[Decimal | None, str, str]:
     """Parse a value like `number_in`. A string may have a decimal comma or an out-of-range word such as HI."""
     if written is None:
         return None, "", ""
@@ -200,7 +200,7 @@ def _number(member: str, written: Written) -> tuple[Decimal | None, str, str]:
         raise BAD_LINE(f"`{member[:40]}`: {error}") from None
 
 
-def _kind_by(code: str) -> Kind | None:
+def _kind_by(code: str) -> MeasurementType | None:
     """Return the measurement type that uses this unit, or None unless exactly one does."""
     found = [one for one in KINDS if code and code in one.scale.units]
     return found[0] if len(found) == 1 else None
@@ -209,20 +209,20 @@ def _kind_by(code: str) -> Kind | None:
 # --- times ------------------------------------------------------------------------------------------------------------
 
 
-def _shown(member: str, written: Written, zone: tzinfo) -> tuple[int | None, int | None]:
+def _shown(member: str, written: RawValue, zone: tzinfo) -> tuple[int | None, int | None]:
     """Return the time shown by the device's clock and, for a date without a time, the end of that day."""
     found = _moment(member, written)
-    start_ms = None if found is None else shown_by_a_clock(found[0], zone)
+    start_ms = None if found is None else device_clock_ms(found[0], zone)
     if found is None or start_ms is None:
         return None, None
     moment, is_day = found
     if is_day and member == "clock":
         raise BAD_LINE("`clock` must include the time of day, because it is used to correct readings")
     has_next = is_day and moment.year < MAXYEAR
-    return start_ms, shown_by_a_clock(moment + timedelta(days=1), zone) if has_next else None
+    return start_ms, device_clock_ms(moment + timedelta(days=1), zone) if has_next else None
 
 
-def _arrived(written: Written, zone: tzinfo) -> int | None:
+def _arrived(written: RawValue, zone: tzinfo) -> int | None:
     found = _moment("arrived", written)
     try:
         return None if found is None else at(found[0], zone)
@@ -230,7 +230,7 @@ def _arrived(written: Written, zone: tzinfo) -> int | None:
         raise BAD_LINE(f"`arrived`: {error}") from None
 
 
-def _moment(member: str, written: Written) -> tuple[datetime, bool] | None:
+def _moment(member: str, written: RawValue) -> tuple[datetime, bool] | None:
     """Return a time and whether it is only a date, or None if there is no time."""
     if written is None or written == "":
         return None

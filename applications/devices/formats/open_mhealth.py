@@ -19,11 +19,11 @@ from consilium.applications.devices.formats.open_mhealth_schemas import (
     STATISTIC,
     TIME,
     Schema,
-    faults,
     is_moment,
     missing,
     moment_in_utc,
     schema_of,
+    schema_violations,
 )
 from consilium.applications.devices.model.measurements import OPEN_MHEALTH, measured
 from consilium.applications.devices.model.readings import (
@@ -91,7 +91,7 @@ class _Point:
             known = ", ".join(sorted(str(one)[:40] for one in self.body)[:8])
             raise BAD_DOCUMENT(f"{place}not a supported Open mHealth reading; found {known or 'nothing'}")
         if self.schema is not None:
-            self._refuse(faults(self.body, self.schema))
+            self._refuse(schema_violations(self.body, self.schema))
 
     def _refuse(self, found: list[str]) -> None:
         if found:

@@ -64,7 +64,7 @@ class _Facts(msgspec.Struct, frozen=True):
 
 
 @cache
-def facts() -> _Facts:
+def load_schemas() -> _Facts:
     """Load the schema definitions from `open_mhealth.json`."""
     return msgspec.json.decode((files(__package__) / "open_mhealth.json").read_bytes(), type=_Facts)
 
@@ -79,28 +79,28 @@ def schema_of(body: Mapping[str, Any], called: str) -> Schema | None:
     if not called:
         return next((newest[member] for member in body if member in newest), None)
     parts = _VERSION.fullmatch(called)
-    return facts().schemas.get(called) or newest.get(parts[1] if parts else called)
+    return load_schemas().schemas.get(called) or newest.get(parts[1] if parts else called)
 
 
 @cache
 def _newest() -> Mapping[str, Schema]:
     """Return the newest version of each schema, keyed by its name and by its measurement fields."""
     found: dict[str, Schema] = {}
-    for name, schema in sorted(facts().schemas.items()):
+    for name, schema in sorted(load_schemas().schemas.items()):
         found |= dict.fromkeys((name.rpartition("-")[0], *schema.numbers), schema)
     return found
 
 
-def faults(body: Mapping[str, Any], schema: Schema) -> list[str]:
+def schema_violations(body: Mapping[str, Any], schema: Schema) -> list[str]:
     """List a body's schema violations: first the invalid fields, then the missing ones."""
     found: list[str] = []
     units = {**schema.numbers, **schema.beside}
     words = {**schema.words, STATISTIC: "statistic"}
     for name in sorted(body):
         if name in units:
-            found += _number(body[name], name, facts().units[units[name]])
+            found += _number(body[name], name, load_schemas().units[units[name]])
         elif name in words:
-            found += _word(body[name], name, facts().words[words[name]])
+            found += _word(body[name], name, load_schemas().words[words[name]])
         elif name == TIME:
             found += _frame(body[name], schema)
         elif schema.closed:

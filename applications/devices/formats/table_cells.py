@@ -115,7 +115,7 @@ def pressures_in(cell: str) -> tuple[Decimal, ...]:
 # --- dates ------------------------------------------------------------------------------------------------------------
 
 
-def is_since_1970(cell: str) -> bool:
+def is_unix_time(cell: str) -> bool:
     """Return whether a cell is a Unix time in seconds or milliseconds, as phone apps write it."""
     return _SINCE_1970.fullmatch(cell.strip()) is not None
 
@@ -123,7 +123,7 @@ def is_since_1970(cell: str) -> bool:
 def parts_of_time(cell: str) -> tuple[str, str] | None:
     """Split a cell into its date text and its optional time text, or return None if it has no date."""
     text = cell.strip()
-    if is_since_1970(text):
+    if is_unix_time(text):
         counted = Decimal(text) / (1 if text[10:11] in ("", ".") else 1_000)
         moment = dates.EPOCH + timedelta(microseconds=int(counted * 1_000_000))
         return f"{moment:%Y-%m-%d}", f"{moment:%H:%M:%S.%fZ}"

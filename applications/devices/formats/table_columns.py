@@ -14,10 +14,10 @@ from statistics import median
 from typing import Final
 
 from consilium.applications.devices.model import measurements
-from consilium.applications.devices.model.measurements import Kind
+from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.units import UNITS, ucum
 
-CALLED: Final = {
+HEADING_WORDS: Final = {
     measurements.GLUCOSE: "glucose glukose glucosa glicemia glycémie blutzucker bz bg cgm sg sgv sugar",
     measurements.SYSTOLIC: "systolic systolisch systolique sistolica sys syst sbp",
     measurements.DIASTOLIC: "diastolic diastolisch diastolique diastolica dia diast dbp",
@@ -60,7 +60,7 @@ TIMES: Final = frozenset(
         "zeitpunkt",
     )
 )
-ALIVE: Final = {
+PLAUSIBLE_RANGES: Final = {
     "mg/dL": (40, 600),
     "mmol/L": (2, 33),
     "mm[Hg]": (35, 300),
@@ -73,7 +73,7 @@ ALIVE: Final = {
 
 _WORD: Final = re.compile(r"[^\W_]+|%|°[cf]", re.IGNORECASE)
 _IN_BRACKETS: Final = re.compile(r"[(\[]([^()\[\]]+)[)\]]")
-_KNOWN: Final = {word: kind for kind, words in CALLED.items() for word in words.split()}
+_KNOWN: Final = {word: kind for kind, words in HEADING_WORDS.items() for word in words.split()}
 _ORDER: Final = {word: place for place, word in enumerate(_KNOWN)}
 
 
@@ -83,7 +83,7 @@ class Column:
 
     place: int
     name: str
-    kind: Kind | None
+    kind: MeasurementType | None
     unit: str
     is_both: bool = False
 
@@ -118,12 +118,14 @@ def is_called(name: str, words: frozenset[str]) -> bool:
     return not words.isdisjoint(_words(name))
 
 
-def unit_by_numbers(kind: Kind, numbers: Sequence[Decimal]) -> str:
+def unit_by_numbers(kind: MeasurementType, numbers: Sequence[Decimal]) -> str:
     """Return the only unit in which these readings are physiologically plausible, or an empty string if unclear."""
     if len(kind.scale.units.keys() - {"1"}) < 2 or not numbers:
         return kind.scale.usual
     middle = median(numbers)
     fitting = [
-        unit for unit in kind.scale.units if unit in ALIVE and ALIVE[unit][0] <= middle <= ALIVE[unit][1]
+        unit
+        for unit in kind.scale.units
+        if unit in PLAUSIBLE_RANGES and PLAUSIBLE_RANGES[unit][0] <= middle <= PLAUSIBLE_RANGES[unit][1]
     ]
     return fitting[0] if len(fitting) == 1 else ""

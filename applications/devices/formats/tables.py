@@ -18,7 +18,7 @@ from consilium.applications.devices.errors import BAD_TABLE
 from consilium.applications.devices.formats.table_cells import (
     decimal_sign,
     is_number,
-    is_since_1970,
+    is_unix_time,
     number_in,
     parts_of_time,
     pressures_in,
@@ -94,7 +94,7 @@ def _time_columns(table: Table) -> tuple[int, int | None]:
     width = len(table.names)
     row = next((row for _, row in table.rows if any(map(parts_of_time, row[:width]))), ())
     dated = [place for place, cell in enumerate(row[:width]) if parts_of_time(cell)]
-    dated = [place for place in dated if not is_since_1970(row[place])] or dated  # it may be a serial number
+    dated = [place for place in dated if not is_unix_time(row[place])] or dated  # it may be a serial number
     if not dated:
         raise BAD_TABLE("no column with a name has times")
     named = [place for place in dated if is_called(table.names[place], TIMES | DAYS)]

@@ -91,7 +91,7 @@ class Run(NamedTuple):
     is_proven: bool = False
 
 
-class Known(NamedTuple):
+class DeviceState(NamedTuple):
     """The stored state of a device. `run` is the latest run of its counter."""
 
     bindings: Sequence[Binding] = ()
@@ -100,24 +100,24 @@ class Known(NamedTuple):
     run: int | None = None
 
 
-class Shelf(Protocol):
+class DeviceHistory(Protocol):
     """The queries about one device that `take` needs."""
 
-    known: Known
+    known: DeviceState
 
     def run(self, run: int) -> Run | None:
         """Return the state of a run, or None before its first reading."""
         ...
 
-    def before(self, place: Place) -> Sequence[Reading]:
+    def before(self, place: SequencePosition) -> Sequence[Reading]:
         """Return the readings stored under a number: the accepted one and any that conflict with it."""
         ...
 
-    def whose(self, place: Place) -> bytes | None:
+    def whose(self, place: SequencePosition) -> bytes | None:
         """Return the patient of the accepted reading under a number."""
         ...
 
-    def beside(self, place: Place, minute: int) -> tuple[int, int] | None:
+    def beside(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
         """Return the times of the stored readings before and after a number, using 0 if there is none before.
 
         Return None if no later number had arrived by the end of `minute`.
@@ -125,7 +125,7 @@ class Shelf(Protocol):
         ...
 
 
-class Place(NamedTuple):
+class SequencePosition(NamedTuple):
     """A reading's position in its device's sequence: a run and a number."""
 
     run: int
@@ -140,7 +140,7 @@ class Outcome(NamedTuple):
     """
 
     verdict: Verdict
-    place: Place
+    place: SequencePosition
     moment_ms: int
     clock: Clock = Clock()
     is_timed: bool = True
@@ -156,13 +156,13 @@ def clock_of(note: ClockNote) -> Clock:
     return Clock(moved_ms, is_noted=True)
 
 
-def run_told(run: int) -> int:
+def device_run_number(run: int) -> int:
     """Return the device's own run number, without the offset that is added when its memory is cleared."""
     return run if run == UNCOUNTED else run % RUNS_OF_A_MEMORY
 
 
 def take(
-    reading: Reading, arrived_ms: int, shelf: Shelf, heard_ms: int | None = None
+    reading: Reading, arrived_ms: int, shelf: DeviceHistory, heard_ms: int | None = None
 ) -> tuple[Outcome, Run | None]:
     """Process a reading, and return its outcome and the new state of its run.
 
@@ -173,8 +173,8 @@ def take(
     known = shelf.known
     place = _place_of(reading, heard_ms, known)
     run, before = shelf.run(place.run), shelf.before(place)
-    if _began_anew(reading, arrived_ms, known, run, before):
-        place, run, before = Place(place.run + 1, place.number), None, ()
+    if _counter_restarted(reading, arrived_ms, known, run, before):
+        place, run, before = SequencePosition(place.run + 1, place.number), None, ()
     outcome = _decide(reading, arrived_ms, heard_ms, place, shelf, run, before)
     return outcome, _run_after(outcome, heard_ms, run)
 
@@ -183,8 +183,8 @@ def _decide(
     reading: Reading,
     arrived_ms: int,
     heard_ms: int,
-    place: Place,
-    shelf: Shelf,
+    place: SequencePosition,
+    shelf: DeviceHistory,
     run: Run | None,
     before: Sequence[Reading],
 ) -> Outcome:
@@ -234,7 +234,7 @@ def _run_after(outcome: Outcome, heard_ms: int, run: Run | None) -> Run | None:
     return run._replace(is_proven=True) if is_prompt else run
 
 
-def _place_of(reading: Reading, heard_ms: int, known: Known) -> Place:
+def _place_of(reading: Reading, heard_ms: int, known: DeviceState) -> SequencePosition:
     """Return a reading's position, assuming that its counter has not restarted.
 
     A reading without a number gets a position from its hash. Clearing the memory starts a new range of runs,
@@ -243,15 +243,15 @@ def _place_of(reading: Reading, heard_ms: int, known: Known) -> Place:
     if reading.number is None:
         told = reading.names or (reading.taken_ms, reading.values)
         digest = _NAMED.digest(codec.encode(told))
-        return Place(UNCOUNTED, int.from_bytes(digest[:8], "big") >> 1)
+        return SequencePosition(UNCOUNTED, int.from_bytes(digest[:8], "big") >> 1)
     emptied = [one.since_ms for one in known.bindings if one.is_cleared and one.since_ms <= heard_ms]
     first = max(emptied, default=0) // MINUTE_MS * RUNS_OF_A_MEMORY
     run = first + reading.run % RUNS_OF_A_MEMORY if reading.run else max(first, known.run or 0)
-    return Place(run, reading.number)
+    return SequencePosition(run, reading.number)
 
 
-def _began_anew(
-    reading: Reading, arrived_ms: int, known: Known, run: Run | None, before: Sequence[Reading]
+def _counter_restarted(
+    reading: Reading, arrived_ms: int, known: DeviceState, run: Run | None, before: Sequence[Reading]
 ) -> bool:
     """Detect a counter restart in a format without runs: the number goes back while the time advances.
 
@@ -279,7 +279,9 @@ def _refused(found: Outcome, why: Refusal) -> Outcome:
     return found._replace(refusal=why)
 
 
-def _is_certain(found: Outcome, heard_ms: int, holder: Binding, shelf: Shelf, run: Run | None) -> bool:
+def _is_certain(
+    found: Outcome, heard_ms: int, holder: Binding, shelf: DeviceHistory, run: Run | None
+) -> bool:
     """Return whether the reading can only belong to `holder`.
 
     Without this check, a reassigned device could write the new patient's readings into the previous patient's
@@ -305,7 +307,7 @@ def _is_certain(found: Outcome, heard_ms: int, holder: Binding, shelf: Shelf, ru
     return found.clock.is_noted or is_proven or _is_prompt(found, heard_ms)
 
 
-def _was_followed(found: Outcome, handed_ms: int, shelf: Shelf, run: Run | None) -> bool:
+def _was_followed(found: Outcome, handed_ms: int, shelf: DeviceHistory, run: Run | None) -> bool:
     """Return whether the counter proves that a reading was taken before the device was reassigned.
 
     That requires a later number to have arrived by then, and the counter to have advanced since. Timestamps cannot

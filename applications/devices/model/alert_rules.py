@@ -19,7 +19,7 @@ from typing import Final
 
 from consilium.applications.devices.errors import BAD_RULE
 from consilium.applications.devices.model import measurements, units
-from consilium.applications.devices.model.measurements import KINDS, Kind, kind_of
+from consilium.applications.devices.model.measurements import KINDS, MeasurementType, kind_of
 from consilium.applications.devices.model.readings import Reading, Value
 
 RULE_CHARS_MAX: Final = 400
@@ -77,11 +77,11 @@ _SILENCE: Final = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Limit:
+class ThresholdRule:
     """A threshold rule: `row` consecutive readings are beyond `number`, or equal to it if `is_included`."""
 
     text: str
-    kind: Kind
+    kind: MeasurementType
     is_below: bool
     is_included: bool
     number: Decimal
@@ -107,15 +107,15 @@ class Limit:
 
 
 @dataclass(frozen=True, slots=True)
-class Silence:
+class MissingDataRule:
     """A missing-data rule: no reading of `kind`, or of any kind if None, has arrived for `after_ms`."""
 
     text: str
-    kind: Kind | None
+    kind: MeasurementType | None
     after_ms: int
 
 
-Rule = Limit | Silence
+Rule = ThresholdRule | MissingDataRule
 
 
 def read_rules(texts: Sequence[str]) -> list[Rule]:
@@ -135,7 +135,7 @@ def _one(text: str) -> Rule:
     if silence := _SILENCE.fullmatch(said):
         what = re.sub(r"(^| )(readings?|measurements?|values?)$", "", silence["what"]).strip()
         kind = measurements.SYSTOLIC if what == "blood pressure" else _kind(what, text) if what else None
-        return Silence(text, kind, _count(silence["count"], text) * _SPANS[silence["span"]])
+        return MissingDataRule(text, kind, _count(silence["count"], text) * _SPANS[silence["span"]])
     limit = _LIMIT.fullmatch(said)
     if limit is None:
         raise BAD_RULE(f"{text[:100]!r}")
@@ -144,7 +144,7 @@ def _one(text: str) -> Rule:
     if unit not in kind.scale.units:
         raise BAD_RULE(f"{text[:100]!r}: {kind.title.lower()} is measured in {kind.scale.spoken()}")
     count = limit["count"] or limit["row"]
-    return Limit(
+    return ThresholdRule(
         text=text,
         kind=kind,
         is_below=than in _BELOW,
@@ -155,12 +155,12 @@ def _one(text: str) -> Rule:
     )
 
 
-def kind_called(words: str) -> Kind | None:
+def kind_called(words: str) -> MeasurementType | None:
     """Return the measurement type for a common name such as `blood sugar` or `SpO2`, or None."""
     return _WORDS.get(" ".join(words.lower().split()).removeprefix("the ").removeprefix("a "))
 
 
-def _kind(what: str, text: str) -> Kind:
+def _kind(what: str, text: str) -> MeasurementType:
     found = kind_called(what)
     if found is None:
         known = ", ".join(one.title.lower() for one in KINDS)

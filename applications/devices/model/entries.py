@@ -129,7 +129,7 @@ def show(secret: bytes, first: int, last: int, numbered: Sequence[tuple[int, byt
     return Shown(numbered[place][1], _salt(secret, number), path)
 
 
-def hangs_under(shown: Shown, root: bytes) -> bool:
+def is_included_in(shown: Shown, root: bytes) -> bool:
     """Verify that a disclosed entry is included under a root."""
     leaf, path = _leaf(shown.entry, shown.salt), shown.path
     return merkle.verify_inclusion(leaf, path.index, path.size, path.path, root)

@@ -30,7 +30,7 @@ NAMES_KEPT_MAX: Final = 4_096
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Kind:
+class MeasurementType:
     """A measurement type. The first code in `loinc` and in `ieee` is the most general one."""
 
     name: str
@@ -50,7 +50,7 @@ class Kind:
 IN_MOLES: Final = ("15074-8", "14749-6", "14743-9", "14771-0", "105272-9")
 """The separate LOINC codes for glucose in mmol/L."""
 
-GLUCOSE: Final = Kind(
+GLUCOSE: Final = MeasurementType(
     "glucose",
     "Blood glucose",
     units.GLUCOSE,
@@ -58,10 +58,10 @@ GLUCOSE: Final = Kind(
     ("160364", "160184", "160188", "160192", "160196", "160200", "160204", "160212", "160368"),
     "blood-glucose",
 )
-SYSTOLIC: Final = Kind(
+SYSTOLIC: Final = MeasurementType(
     "systolic", "Systolic blood pressure", units.PRESSURE, ("8480-6",), ("150021",), "systolic-blood-pressure"
 )
-DIASTOLIC: Final = Kind(
+DIASTOLIC: Final = MeasurementType(
     "diastolic",
     "Diastolic blood pressure",
     units.PRESSURE,
@@ -69,8 +69,10 @@ DIASTOLIC: Final = Kind(
     ("150022",),
     "diastolic-blood-pressure",
 )
-MEAN_PRESSURE: Final = Kind("mean-pressure", "Mean blood pressure", units.PRESSURE, ("8478-0",), ("150023",))
-PULSE: Final = Kind(
+MEAN_PRESSURE: Final = MeasurementType(
+    "mean-pressure", "Mean blood pressure", units.PRESSURE, ("8478-0",), ("150023",)
+)
+PULSE: Final = MeasurementType(
     "pulse",
     "Pulse",
     units.RATE,
@@ -78,7 +80,7 @@ PULSE: Final = Kind(
     ("149546", "149530", "147842"),
     "heart-rate",
 )
-OXYGEN: Final = Kind(
+OXYGEN: Final = MeasurementType(
     "oxygen",
     "Oxygen saturation",
     units.SHARE,
@@ -86,7 +88,7 @@ OXYGEN: Final = Kind(
     ("150456",),
     "oxygen-saturation",
 )
-TEMPERATURE: Final = Kind(
+TEMPERATURE: Final = MeasurementType(
     "temperature",
     "Body temperature",
     units.TEMPERATURE,
@@ -94,7 +96,7 @@ TEMPERATURE: Final = Kind(
     ("150364", "150392", "188420", "188424", "188428"),
     "body-temperature",
 )
-WEIGHT: Final = Kind(
+WEIGHT: Final = MeasurementType(
     "weight",
     "Body weight",
     units.WEIGHT,
@@ -102,16 +104,18 @@ WEIGHT: Final = Kind(
     ("188736",),
     "body-weight",
 )
-HEIGHT: Final = Kind(
+HEIGHT: Final = MeasurementType(
     "height", "Body height", units.LENGTH, ("8302-2", "3137-7", "8301-4"), ("188740",), "body-height"
 )
-STEPS: Final = Kind("steps", "Steps", units.STEPS, ("55423-8", "41950-7"), (), "step-count")
-BREATHING: Final = Kind("breathing", "Breathing", units.RATE, ("9279-1",), ("151562",), "respiratory-rate")
-MASS_INDEX: Final = Kind(
+STEPS: Final = MeasurementType("steps", "Steps", units.STEPS, ("55423-8", "41950-7"), (), "step-count")
+BREATHING: Final = MeasurementType(
+    "breathing", "Breathing", units.RATE, ("9279-1",), ("151562",), "respiratory-rate"
+)
+MASS_INDEX: Final = MeasurementType(
     "bmi", "Body mass index", units.MASS_INDEX, ("39156-5",), ("188752",), "body-mass-index"
 )
-PEAK_FLOW: Final = Kind("peak-flow", "Peak flow", units.FLOW, ("33452-4", "19935-6"), ("152584",))
-FORCED_VOLUME: Final = Kind(
+PEAK_FLOW: Final = MeasurementType("peak-flow", "Peak flow", units.FLOW, ("33452-4", "19935-6"), ("152584",))
+FORCED_VOLUME: Final = MeasurementType(
     "fev1",
     "Forced volume in one second",
     units.VOLUME,
@@ -119,11 +123,11 @@ FORCED_VOLUME: Final = Kind(
     ("152586",),
     "forced-expiratory-volume-1-second",
 )
-FORCED_CAPACITY: Final = Kind(
+FORCED_CAPACITY: Final = MeasurementType(
     "fvc", "Forced vital capacity", units.VOLUME, ("19868-9", "19870-5"), (), "forced-vital-capacity"
 )
-CLOTTING: Final = Kind("inr", "INR", units.CLOTTING, ("46418-0", "34714-6", "6301-6"), ("160260",))
-SIGNAL: Final = Kind("signal", "Pulse wave", units.NUMBER, (), ("150452",))
+CLOTTING: Final = MeasurementType("inr", "INR", units.CLOTTING, ("46418-0", "34714-6", "6301-6"), ("160260",))
+SIGNAL: Final = MeasurementType("signal", "Pulse wave", units.NUMBER, (), ("150452",))
 """The raw optical (PPG) waveform. Its peaks are heartbeats, and its absolute values have no meaning."""
 
 KINDS: Final = (
@@ -157,7 +161,7 @@ _BY_CODE: Final = {
 
 
 @lru_cache(maxsize=NAMES_KEPT_MAX)
-def kind_of(names: Names) -> Kind | None:
+def kind_of(names: Names) -> MeasurementType | None:
     """Return the measurement type for these codes, or None. A glucose control solution, for example, has no type."""
     return next((_BY_CODE[one] for one in names if one in _BY_CODE), None)
 

@@ -35,7 +35,7 @@ def is_same(name: str, typed: str) -> bool:
     return folded(printed(name)) == folded(typed)
 
 
-def ends_so(name: str, typed: str) -> bool:
+def matches_suffix(name: str, typed: str) -> bool:
     """Return whether the typed text matches whole words at the end of an identifier."""
     meant = folded(typed)
     return any(folded(name[word.start() :]) == meant for word in _WORD.finditer(name))

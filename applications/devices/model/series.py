@@ -20,7 +20,7 @@ from math import sqrt
 from statistics import fmean, median
 from typing import Final, Literal
 
-from consilium.applications.devices.model.measurements import GLUCOSE, Kind, kind_of
+from consilium.applications.devices.model.measurements import GLUCOSE, MeasurementType, kind_of
 from consilium.applications.devices.model.readings import VOID, Reading, Value
 from consilium.applications.devices.model.timestamps import QUARTER_MS
 from consilium.formats import day_of
@@ -53,7 +53,7 @@ class Series:
     any value.
     """
 
-    kind: Kind | None
+    kind: MeasurementType | None
     unit: str
     times_ms: Sequence[int]
     numbers: Sequence[Decimal]
@@ -97,7 +97,7 @@ class Overview:
     trend: Trend
 
 
-def series_of(readings: Iterable[Reading], kind: Kind, unit: str = "", column: str = "") -> Series:
+def series_of(readings: Iterable[Reading], kind: MeasurementType, unit: str = "", column: str = "") -> Series:
     """Build the series for one measurement type, in `unit` or else in the most common unit.
 
     If a reading has several such values, use the one from the table `column`, or else the first.

@@ -33,7 +33,7 @@ def moment(text: str, zone: tzinfo = UTC) -> int:
     return at(dates.parse(text).start, zone)
 
 
-def shown_by_a_clock(moment: datetime, zone: tzinfo) -> int | None:
+def device_clock_ms(moment: datetime, zone: tzinfo) -> int | None:
     """Convert a device's clock time without checking plausibility, because a clock comparison may correct it.
 
     Return None for a time before 1970. A time in 1970 comes from a reset clock and is read as UTC.

@@ -12,11 +12,11 @@ from secrets import token_bytes
 from typing import Final, Literal, NamedTuple
 
 from consilium.applications.devices.errors import UNKNOWN_NAME
-from consilium.applications.devices.model.alert_rules import Limit, Rule, Silence, read_rules
+from consilium.applications.devices.model.alert_rules import MissingDataRule, Rule, ThresholdRule, read_rules
 from consilium.applications.devices.model.entries import Watched, reading_of
 from consilium.applications.devices.model.measurements import kind_of
 from consilium.applications.devices.store.assignments import append, person_of
-from consilium.applications.devices.store.days import Day, Days, Mark, mark_for_the_night
+from consilium.applications.devices.store.days import Day, Days, ReadingFlag, mark_for_the_night
 from consilium.contracts.api import GENERAL, ID_BYTES
 from consilium.ledger.api import codec
 
@@ -28,7 +28,7 @@ State = Literal["answered", "closed", "due", "flagged"]
 """An alert's state. `due` means that it has not yet been submitted to the ledger."""
 
 
-class At(NamedTuple):
+class ReadingPosition(NamedTuple):
     """A reading's sort position for one patient. The run and number order readings with the same time."""
 
     moment_ms: int
@@ -37,7 +37,7 @@ class At(NamedTuple):
     sensitivity: int = GENERAL
 
 
-END: Final = At(codec.UINT_MAX, 0, 0)
+END: Final = ReadingPosition(codec.UINT_MAX, 0, 0)
 
 
 class Plan(NamedTuple):
@@ -51,7 +51,7 @@ class Plan(NamedTuple):
     minutes: int
 
 
-class Look(NamedTuple):
+class StoredAlert(NamedTuple):
     """An alert with its patient, plan and rule, and the period of the readings that triggered it."""
 
     id: bytes
@@ -131,7 +131,9 @@ def rules_by_person(file: sqlite3.Connection) -> dict[int, list[tuple[str, Rule]
 # --- detecting alerts -------------------------------------------------------------------------------------------------
 
 
-def hold_against(file: sqlite3.Connection, person: int, plan: str, limit: Limit, at: At) -> None:
+def check_threshold(
+    file: sqlite3.Connection, person: int, plan: str, limit: ThresholdRule, at: ReadingPosition
+) -> None:
     """Create an alert if the reading at `at`, which crosses the threshold, completes enough consecutive readings."""
     after_ms = _looked_until(file, person, plan, limit.text)
     if after_ms is None or at.moment_ms <= after_ms:
@@ -146,19 +148,19 @@ def hold_against(file: sqlite3.Connection, person: int, plan: str, limit: Limit,
         _note(file, person, plan, limit.text, min(met), max(met), at.sensitivity)
 
 
-def hold_against_silence(file: sqlite3.Connection, now_ms: int) -> None:
+def check_missing_data(file: sqlite3.Connection, now_ms: int) -> None:
     """Create alerts for patients whose devices have been silent for longer than a missing-data rule allows."""
     asked = """SELECT person, MIN(since_ms) FROM bindings
         WHERE since_ms <= ?1 AND (until_ms IS NULL OR until_ms > ?1) GROUP BY person"""
     given_ms = dict(file.execute(asked, (now_ms,)))
     for person, rules in rules_by_person(file).items():
         for plan, rule in rules:
-            if isinstance(rule, Silence) and person in given_ms:
+            if isinstance(rule, MissingDataRule) and person in given_ms:
                 _silence(file, person, plan, rule, given_ms[person], now_ms)
 
 
 def _silence(
-    file: sqlite3.Connection, person: int, plan: str, rule: Silence, given_ms: int, now_ms: int
+    file: sqlite3.Connection, person: int, plan: str, rule: MissingDataRule, given_ms: int, now_ms: int
 ) -> None:
     """Create an alert if the patient's silence has lasted too long.
 
@@ -178,7 +180,7 @@ def _silence(
         _note(file, person, plan, rule.text, last_ms, now_ms, sensitivity)
 
 
-def _times(file: sqlite3.Connection, person: int, rule: Silence) -> Iterator[int]:
+def _times(file: sqlite3.Connection, person: int, rule: MissingDataRule) -> Iterator[int]:
     """Yield the times of the patient's readings that match a missing-data rule, newest first."""
     for moment_ms, raw in _near(file, person, END, later=False):
         values = reading_of(raw).values
@@ -187,7 +189,13 @@ def _times(file: sqlite3.Connection, person: int, rule: Silence) -> Iterator[int
 
 
 def _in_a_row(
-    file: sqlite3.Connection, person: int, limit: Limit, at: At, after_ms: int, *, later: bool
+    file: sqlite3.Connection,
+    person: int,
+    limit: ThresholdRule,
+    at: ReadingPosition,
+    after_ms: int,
+    *,
+    later: bool,
 ) -> Iterator[int]:
     """Yield the times of adjacent readings that also cross the threshold, stopping at the first that does not."""
     for one_ms, raw in _near(file, person, at, later=later):
@@ -198,12 +206,14 @@ def _in_a_row(
             yield one_ms
 
 
-def _near(file: sqlite3.Connection, person: int, at: At, *, later: bool) -> list[tuple[int, bytes]]:
+def _near(
+    file: sqlite3.Connection, person: int, at: ReadingPosition, *, later: bool
+) -> list[tuple[int, bytes]]:
     """Return a patient's readings after or before a position, nearest first."""
     sign, order = (">", "") if later else ("<", "DESC")
     asked = f"""SELECT moment_ms, raw FROM readings JOIN entries ON entries.number = entry
         WHERE person = ? AND (moment_ms, run, readings.number) {sign} (?, ?, ?)
-        AND NOT marks & {int(Mark.CONTRADICTS)}
+        AND NOT marks & {int(ReadingFlag.CONTRADICTS)}
         ORDER BY moment_ms {order}, run {order}, readings.number {order} LIMIT {LOOKED_BACK}"""
     return file.execute(asked, (person, *at[:3])).fetchall()
 
@@ -217,7 +227,7 @@ def _looked_until(file: sqlite3.Connection, person: int, plan: str, rule: str) -
     return None if is_open else last_ms or 0
 
 
-def ask_for(file: sqlite3.Connection, who: bytes, plan: str, now_ms: int) -> bytes:
+def create_manual_alert(file: sqlite3.Connection, who: bytes, plan: str, now_ms: int) -> bytes:
     """Create a manual alert for a patient and return its id."""
     return _note(file, person_of(file, who), plan, BY_HAND, now_ms, now_ms, GENERAL)
 
@@ -239,10 +249,10 @@ _LOOKS: Final = """SELECT looks.id, who, plan, rule, first_ms, looks.last_ms, st
     answered_ms, closed_ms, COALESCE(note, '') FROM looks JOIN people ON people.id = person"""
 
 
-def waiting(file: sqlite3.Connection) -> list[Look]:
+def waiting(file: sqlite3.Connection) -> list[StoredAlert]:
     """Return the alerts that are not closed, oldest first."""
     found = file.execute(f"{_LOOKS} WHERE state != 'closed' ORDER BY looks.rowid")
-    return [Look._make(row) for row in found]
+    return [StoredAlert._make(row) for row in found]
 
 
 def has_due(file: sqlite3.Connection) -> bool:
@@ -250,16 +260,16 @@ def has_due(file: sqlite3.Connection) -> bool:
     return file.execute("SELECT 1 FROM looks WHERE state = 'due' LIMIT 1").fetchone() is not None
 
 
-def looks_of(
+def alerts_of(
     file: sqlite3.Connection, person: int, since_ms: int, until_ms: int, sensitivity: int | None = None
-) -> list[Look]:
+) -> list[StoredAlert]:
     """Return a patient's alerts whose last reading falls in a period, oldest first."""
     asked = f"""{_LOOKS} WHERE person = ?1 AND looks.last_ms >= ?2 AND looks.last_ms < ?3
         AND (?4 IS NULL OR sensitivity = ?4) ORDER BY looks.rowid"""
-    return [Look._make(row) for row in file.execute(asked, (person, since_ms, until_ms, sensitivity))]
+    return [StoredAlert._make(row) for row in file.execute(asked, (person, since_ms, until_ms, sensitivity))]
 
 
-def draw_anew(file: sqlite3.Connection, look: bytes) -> None:
+def regenerate_id(file: sqlite3.Connection, look: bytes) -> None:
     """Give an unsubmitted alert a new random id, because its id is already used on the ledger."""
     file.execute("UPDATE looks SET id = ? WHERE id = ? AND state = 'due'", (token_bytes(ID_BYTES), look))
 
@@ -299,7 +309,9 @@ def cursor_of(file: sqlite3.Connection, subject: bytes) -> str | None:
     return None if found is None else str(found[0])
 
 
-def keep_asked(file: sqlite3.Connection, subject: bytes, named: Sequence[bytes], cursor: str) -> None:
+def store_external_alerts(
+    file: sqlite3.Connection, subject: bytes, named: Sequence[bytes], cursor: str
+) -> None:
     """Store the ids of other institutions' alerts for a responder, and the new event position."""
     file.execute("INSERT OR REPLACE INTO seen VALUES (?, ?)", (subject, cursor))
     said = "INSERT OR IGNORE INTO asked SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM looks WHERE id = ?1)"
@@ -311,6 +323,6 @@ def asked(file: sqlite3.Connection) -> list[bytes]:
     return [look for (look,) in file.execute("SELECT look FROM asked ORDER BY rowid")]
 
 
-def drop_asked(file: sqlite3.Connection, named: Sequence[bytes]) -> None:
+def drop_external_alerts(file: sqlite3.Connection, named: Sequence[bytes]) -> None:
     """Remove other institutions' alerts that have been closed."""
     file.executemany("DELETE FROM asked WHERE look = ?", [(one,) for one in named])

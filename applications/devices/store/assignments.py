@@ -18,10 +18,10 @@ from consilium.applications.devices.errors import (
     NOT_KEPT,
     UNKNOWN_DEVICE,
 )
-from consilium.applications.devices.model.acceptance import RUNS_OF_A_MEMORY, Binding, Place
+from consilium.applications.devices.model.acceptance import RUNS_OF_A_MEMORY, Binding, SequencePosition
 from consilium.applications.devices.model.entries import Bound, Entry, Revoked
 from consilium.applications.devices.model.readings import Names
-from consilium.applications.devices.model.serial_numbers import ends_so, folded, is_same, printed
+from consilium.applications.devices.model.serial_numbers import folded, is_same, matches_suffix, printed
 from consilium.applications.devices.store.days import Day, Days, mark_days
 from consilium.contracts.api import GENERAL
 from consilium.ledger.api import codec
@@ -34,7 +34,7 @@ NEAR_CHARS: Final = 3
 _KEPT: Final = "SELECT run, readings.number, nth, moment_ms, person, sensitivity FROM readings"
 
 
-class Held(NamedTuple):
+class DeviceStatus(NamedTuple):
     """A device and its current patient, or None if it is unassigned. `heard_ms` is when it last sent data."""
 
     device: int
@@ -126,7 +126,7 @@ def recognise(file: sqlite3.Connection, names: Names, typed_before: Callable[[],
     return found
 
 
-def meant(file: sqlite3.Connection, text: str) -> int | None:
+def find_device(file: sqlite3.Connection, text: str) -> int | None:
     """Find a device by identifier, by serial number in any spelling, or by whole words at the end of an identifier.
 
     Return None if there is no match. Raises `devices.unknown_device` if there are several.
@@ -135,7 +135,7 @@ def meant(file: sqlite3.Connection, text: str) -> int | None:
     if exact is not None or not folded(text):
         return exact
     known: list[tuple[str, int]] = file.execute("SELECT name, device FROM called").fetchall()
-    for fits in (is_same, ends_so):
+    for fits in (is_same, matches_suffix):
         found = {device: name for name, device in known if fits(name, text)}
         if len(found) > 1:
             named_ = ", ".join(sorted(found.values())[:NEAR_MAX])
@@ -145,17 +145,17 @@ def meant(file: sqlite3.Connection, text: str) -> int | None:
     return None
 
 
-def named(file: sqlite3.Connection, text: str) -> int:
+def require_device(file: sqlite3.Connection, text: str) -> int:
     """Find a device like `meant`, but also raise `devices.unknown_device` if there is no match."""
-    found = meant(file, text)
+    found = find_device(file, text)
     if found is None:
-        near = near_to(file, text)
+        near = similar_serials(file, text)
         known = f"; similar devices: {', '.join(near)}" if near else ""
         raise UNKNOWN_DEVICE(f"{text[:100]}: it has sent nothing and is not assigned{known}")
     return found
 
 
-def near_to(file: sqlite3.Connection, text: str) -> list[str]:
+def similar_serials(file: sqlite3.Connection, text: str) -> list[str]:
     """Return other devices' serial numbers that end with the typed text, or that the typed text ends with."""
     typed, found = folded(text), set()
     for (name,) in file.execute("SELECT name FROM called"):
@@ -202,7 +202,7 @@ def bind(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int) -
     for one in bindings_of(file, device) if stopped_ms is not None else ():
         if one.until_ms is None:  # the revocation ended the previous assignment
             _write(file, device, one._replace(until_ms=max(one.since_ms, stopped_ms)), now_ms)
-    binding = _said_again(file, device, binding, now_ms)
+    binding = _merge_repeated(file, device, binding, now_ms)
     for one in bindings_of(file, device):
         ends_before = one.until_ms is not None and one.until_ms <= binding.since_ms
         begins_after = binding.until_ms is not None and binding.until_ms <= one.since_ms
@@ -219,7 +219,7 @@ def bind(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int) -
         _take_out(file, device, rows, now_ms)
 
 
-def _said_again(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int) -> Binding:
+def _merge_repeated(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int) -> Binding:
     """Reduce a repeated assignment to the same patient to the period that is new."""
     own = [one for one in bindings_of(file, device) if one.person == binding.person]
     after = next((one for one in own if one.since_ms > binding.since_ms), None)
@@ -254,7 +254,7 @@ def revoke(file: sqlite3.Connection, device: int, since_ms: int, now_ms: int) ->
     append(file, Revoked(names_of(file, device), since_ms), now_ms)
 
 
-def refused_place(file: sqlite3.Connection, device: int, place: Place) -> int:
+def refused_place(file: sqlite3.Connection, device: int, place: SequencePosition) -> int:
     """Return the next negative index for a rejected reading under a number. Accepted readings start at 0."""
     asked = (
         "SELECT MIN(0, COALESCE(MIN(nth), 0)) - 1 FROM readings WHERE device = ? AND run = ? AND number = ?"
@@ -268,7 +268,7 @@ def _take_out(file: sqlite3.Connection, device: int, rows: Sequence[tuple[int, .
     for run, number, nth, moment_ms, person, sensitivity in rows:
         said = """UPDATE readings SET nth = ?, person = NULL, sensitivity = NULL, code = ?
             WHERE device = ? AND run = ? AND number = ? AND nth = ?"""
-        new = refused_place(file, device, Place(run, number))
+        new = refused_place(file, device, SequencePosition(run, number))
         file.execute(said, (new, BOUND_TO_NOBODY.code, device, run, number, nth))
         changed[Day(person, days.number(moment_ms), sensitivity)] = now_ms
     for run in {row[0] for row in rows}:
@@ -292,12 +292,12 @@ def _write(file: sqlite3.Connection, device: int, binding: Binding, now_ms: int)
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def held(file: sqlite3.Connection, time_ms: int) -> Sequence[Held]:
+def held(file: sqlite3.Connection, time_ms: int) -> Sequence[DeviceStatus]:
     """Return all devices with their patients at `time_ms`, longest silent first."""
     asked = """SELECT devices.id, name, heard_ms, revoked_ms, who, since_ms FROM devices
         LEFT JOIN bindings ON device = devices.id AND since_ms <= ?1 AND (until_ms IS NULL OR until_ms > ?1)
         LEFT JOIN people ON people.id = person ORDER BY MAX(COALESCE(heard_ms, 0), COALESCE(since_ms, 0)), name"""
-    return [Held._make(row) for row in file.execute(asked, (time_ms,))]
+    return [DeviceStatus._make(row) for row in file.execute(asked, (time_ms,))]
 
 
 def refused(file: sqlite3.Connection, devices: Sequence[int], since_ms: int) -> list[tuple[str, str, int]]:
@@ -326,7 +326,7 @@ def entry_of(file: sqlite3.Connection, device: str, run: int | None, number: int
     """
     asked = f"""SELECT entry FROM readings WHERE device = ?1 AND readings.number = ?2 AND nth = 0
         AND (?3 IS NULL OR run % {RUNS_OF_A_MEMORY} = ?3) ORDER BY run DESC LIMIT 1"""
-    found = file.execute(asked, (named(file, device), number, run)).fetchone()
+    found = file.execute(asked, (require_device(file, device), number, run)).fetchone()
     if found is None:
         raise NOT_KEPT(f"{device} has sent no reading {number}")
     return int(found[0])

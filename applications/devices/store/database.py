@@ -28,11 +28,11 @@ from consilium.appkit import SECRET_MODE, Retry, execute_all, open_book
 from consilium.applications.devices.errors import ANOTHERS_BOOK, BOOK_UNUSABLE
 from consilium.applications.devices.model.acceptance import Outcome
 from consilium.applications.devices.model.readings import ClockNote, Reading
-from consilium.applications.devices.store.ingestion import Taking
+from consilium.applications.devices.store.ingestion import ReadingIngester
 
-BOOK_FILE: Final = "devices.sqlite"
+DATABASE_FILE: Final = "devices.sqlite"
 """The database's default file name."""
-BOOK_VERSION: Final = 1
+DATABASE_VERSION: Final = 1
 CACHE_KIB: Final = 64 * 1024
 LOCK_TIMEOUT_S: Final = 30.0
 """How long a process waits for another process's write to finish."""
@@ -85,7 +85,7 @@ class Owner(NamedTuple):
     zone: str
 
 
-class Book:
+class DeviceDatabase:
     """The local database of the devices application.
 
     All methods raise `devices.book_unusable` on a storage error, and `codec.newer_version` if a newer release wrote
@@ -99,12 +99,12 @@ class Book:
         )  # use a separate file, because closing the database file would release SQLite's own locks
         self._thread = ThreadPoolExecutor(1, "devices-book")
         self._file: sqlite3.Connection
-        self._taking: Taking
+        self._taking: ReadingIngester
 
-    async def __aenter__(self) -> Book:
+    async def __aenter__(self) -> DeviceDatabase:
         """Open the database, or create one that only its owner can read."""
         self._file = await self._run(self._open)
-        self._taking = Taking(self._file)
+        self._taking = ReadingIngester(self._file)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -198,7 +198,7 @@ class Book:
     def _open(self) -> sqlite3.Connection:
         return open_book(
             self.path,
-            BOOK_VERSION,
+            DATABASE_VERSION,
             lambda file: execute_all(file, _TABLES),
             timeout_s=LOCK_TIMEOUT_S,
             settings=[f"PRAGMA cache_size = -{CACHE_KIB}"],

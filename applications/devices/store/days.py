@@ -28,7 +28,7 @@ CORRECTED_AFTER_MS: Final = 6 * HOUR_MS
 DOUBLED_MAX: Final = 8
 
 
-class Mark(IntFlag):
+class ReadingFlag(IntFlag):
     """Flags that qualify a stored reading."""
 
     LATE = 1
@@ -47,14 +47,14 @@ class Day(NamedTuple):
     sensitivity: int
 
 
-class Kept(NamedTuple):
+class StoredReading(NamedTuple):
     """A stored reading. `times` is how often it was received, and `moved_ms` is its time correction."""
 
     device: int
     run: int
     number: int
     moment_ms: int
-    marks: Mark
+    marks: ReadingFlag
     moved_ms: int
     times: int
     reading: Reading
@@ -62,7 +62,7 @@ class Kept(NamedTuple):
     @property
     def counts(self) -> bool:
         """Whether the reading is included in counts, means and trends."""
-        return self.reading.counts and Mark.CONTRADICTS not in self.marks
+        return self.reading.counts and ReadingFlag.CONTRADICTS not in self.marks
 
 
 class Gap(NamedTuple):
@@ -131,19 +131,21 @@ def readings(
     since_ms: int,
     until_ms: int,
     sensitivity: int | None = None,
-) -> list[Kept]:
+) -> list[StoredReading]:
     """Return a patient's readings from `since_ms` to before `until_ms`, in time order. A `person` of None has none."""
     asked = """SELECT device, run, readings.number, moment_ms, marks, moved_ms, times, raw FROM readings
         JOIN entries ON entries.number = entry WHERE person = ?1 AND moment_ms >= ?2 AND moment_ms < ?3
         AND (?4 IS NULL OR sensitivity = ?4) ORDER BY moment_ms, run, readings.number, nth"""
     found = file.execute(asked, (person, since_ms, until_ms, sensitivity))
     return [
-        Kept(device, run, number, moment_ms, Mark(marks), moved_ms or 0, times, reading_of(raw))
+        StoredReading(
+            device, run, number, moment_ms, ReadingFlag(marks), moved_ms or 0, times, reading_of(raw)
+        )
         for device, run, number, moment_ms, marks, moved_ms, times, raw in found
     ]
 
 
-def gaps(file: sqlite3.Connection, kept: Sequence[Kept]) -> list[Gap]:
+def gaps(file: sqlite3.Connection, kept: Sequence[StoredReading]) -> list[Gap]:
     """Return the missing sequence numbers between, and immediately before, these readings of one patient."""
     runs: dict[tuple[int, int], list[int]] = defaultdict(list)
     for one in kept:

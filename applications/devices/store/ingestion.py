@@ -16,11 +16,18 @@ import msgspec
 from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.errors import BOUND_TO_NOBODY, IN_THE_FUTURE, WHOSE_IS_UNKNOWN
 from consilium.applications.devices.model import acceptance
-from consilium.applications.devices.model.acceptance import Clock, Known, Outcome, Place, Run, Verdict
-from consilium.applications.devices.model.alert_rules import Limit, Rule
+from consilium.applications.devices.model.acceptance import (
+    Clock,
+    DeviceState,
+    Outcome,
+    Run,
+    SequencePosition,
+    Verdict,
+)
+from consilium.applications.devices.model.alert_rules import Rule, ThresholdRule
 from consilium.applications.devices.model.entries import Came, Compared, reading_of
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
-from consilium.applications.devices.store.alerts import At, hold_against, rules_by_person
+from consilium.applications.devices.store.alerts import ReadingPosition, check_threshold, rules_by_person
 from consilium.applications.devices.store.assignments import (
     append,
     bindings_of,
@@ -29,24 +36,24 @@ from consilium.applications.devices.store.assignments import (
     refused_place,
     typed_alone,
 )
-from consilium.applications.devices.store.days import Day, Days, Mark, mark_days
+from consilium.applications.devices.store.days import Day, Days, ReadingFlag, mark_days
 
 REFUSED_KEPT_MAX: Final = 10_000
 """The maximum number of rejected readings stored per device. Further ones are only reported to the sender."""
 REFUSED_ALIKE_MAX: Final = 100
 """The maximum number of rejected readings under one number that are checked for duplicates."""
-AT_HAND_MAX: Final = 250_000
+CACHED_DEVICES_MAX: Final = 250_000
 """The maximum number of devices in the cache."""
 
 _ONE: Final = "device = ? AND run = ? AND number = ? AND nth = ?"
 
 
-class Device:
-    """The cached state of one device. Implements `acceptance.Shelf`."""
+class CachedDevice:
+    """The cached state of one device. Implements `acceptance.DeviceHistory`."""
 
     __slots__ = ("_file", "heard_ms", "id", "is_changed", "known", "refused", "runs")
 
-    def __init__(self, file: sqlite3.Connection, number: int, known: Known) -> None:
+    def __init__(self, file: sqlite3.Connection, number: int, known: DeviceState) -> None:
         self._file = file
         self.id = number
         self.known = known
@@ -66,7 +73,7 @@ class Device:
             self.runs[run] = (found, False)
         return self.runs[run][0]
 
-    def before(self, place: Place) -> Sequence[Reading]:
+    def before(self, place: SequencePosition) -> Sequence[Reading]:
         """Implement the `Shelf` query of this name from the database."""
         run = self.run(place.run)
         if run is None or (place.run != acceptance.UNCOUNTED and place.number > run.newest):
@@ -75,14 +82,14 @@ class Device:
             WHERE device = ? AND run = ? AND readings.number = ? AND code IS NULL ORDER BY nth"""
         return [reading_of(raw) for (raw,) in self._file.execute(asked, (self.id, *place))]
 
-    def whose(self, place: Place) -> bytes | None:
+    def whose(self, place: SequencePosition) -> bytes | None:
         """Implement the `Shelf` query of this name from the database."""
         asked = """SELECT who FROM readings JOIN people ON people.id = person
             WHERE device = ? AND run = ? AND number = ? AND nth = 0"""
         found = self._file.execute(asked, (self.id, *place)).fetchone()
         return None if found is None else bytes(found[0])
 
-    def beside(self, place: Place, minute: int) -> tuple[int, int] | None:
+    def beside(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
         """Implement the `Shelf` query of this name from the database."""
         asked = """SELECT moment_ms FROM readings JOIN entries ON entries.number = entry
             WHERE device = ? AND run = ? AND readings.number > ? AND nth = 0 AND minute <= ?
@@ -96,15 +103,15 @@ class Device:
         return 0 if found is None else found[0], after[0]
 
 
-class Taking:
+class ReadingIngester:
     """Processes incoming readings, in the database thread and within a database transaction."""
 
     def __init__(self, file: sqlite3.Connection) -> None:
         self._file = file
-        self._devices: dict[Names, Device] = {}
+        self._devices: dict[Names, CachedDevice] = {}
         self._typed: dict[str, int] | None = None
         """The cached result of `assignments.typed_alone`."""
-        self._by_id: dict[int, Device] = {}
+        self._by_id: dict[int, CachedDevice] = {}
         """The cached devices by row id, so that all names of a device share one object."""
         self._people: dict[bytes, int] = {}
         self._days: Days | None = None
@@ -130,10 +137,10 @@ class Taking:
     def take(self, came: Sequence[Reading | ClockNote], now_ms: int) -> list[Outcome | None]:
         """Store a batch of readings and clock comparisons, and return their outcomes. See `Book.take`."""
         (version,) = self._file.execute("PRAGMA data_version").fetchone()
-        if version != self._version or len(self._devices) > AT_HAND_MAX:
+        if version != self._version or len(self._devices) > CACHED_DEVICES_MAX:
             self.forget()  # another process has written to the database
             self._version = version
-        touched: dict[int, Device] = {}
+        touched: dict[int, CachedDevice] = {}
         outcomes: list[Outcome | None] = []
         for one in came:
             device = self._device(one.device)
@@ -180,7 +187,7 @@ class Taking:
         self._keep([device])
         return taken
 
-    def _one(self, device: Device, reading: Reading, arrived_ms: int, now_ms: int) -> Outcome:
+    def _one(self, device: CachedDevice, reading: Reading, arrived_ms: int, now_ms: int) -> Outcome:
         outcome, run = acceptance.take(reading, arrived_ms, device, now_ms)
         place = outcome.place
         if run is not None and run is not device.runs.get(place.run, (None, False))[0]:
@@ -203,7 +210,7 @@ class Taking:
         self._write(device, came, outcome, entry)
         return outcome
 
-    def _was_refused(self, device: Device, reading: Reading, outcome: Outcome) -> bool:
+    def _was_refused(self, device: CachedDevice, reading: Reading, outcome: Outcome) -> bool:
         """Return whether an identical reading was already rejected, and if so increment its count."""
         refusal = None if outcome.refusal is None else outcome.refusal.code
         for nth, code, before in self._refused_at(device, outcome.place):
@@ -213,7 +220,7 @@ class Taking:
                 return True
         return False
 
-    def _refused_at(self, device: Device, place: Place) -> list[tuple[int, str, Reading]]:
+    def _refused_at(self, device: CachedDevice, place: SequencePosition) -> list[tuple[int, str, Reading]]:
         """Return the rejected readings under a number with their error codes.
 
         Skips the query if the device has none.
@@ -226,7 +233,7 @@ class Taking:
         found = self._file.execute(asked, (device.id, *place)).fetchall()
         return [(nth, code, reading_of(raw)) for nth, code, raw in found]
 
-    def _accept(self, device: Device, reading: Reading, place: Place) -> None:
+    def _accept(self, device: CachedDevice, reading: Reading, place: SequencePosition) -> None:
         """Delete earlier rejections of a reading that is now accepted.
 
         A rejection must have the same values and time, or a future time, since the sender may have corrected its
@@ -238,14 +245,14 @@ class Taking:
                 self._file.execute(f"DELETE FROM readings WHERE {_ONE}", (device.id, *place, nth))
                 device.refused = self._refused(device) - 1
 
-    def _write(self, device: Device, reading: Reading, outcome: Outcome, entry: int) -> None:
+    def _write(self, device: CachedDevice, reading: Reading, outcome: Outcome, entry: int) -> None:
         nth, holder = 0, outcome.holder
         whose = (None, None) if holder is None else (self._person(holder.person), holder.sensitivity)
-        marks = Mark.LATE * outcome.is_late | Mark.OUT_OF_ORDER * outcome.is_out_of_order
-        marks |= Mark.UNTIMED * (not outcome.is_timed)
+        marks = ReadingFlag.LATE * outcome.is_late | ReadingFlag.OUT_OF_ORDER * outcome.is_out_of_order
+        marks |= ReadingFlag.UNTIMED * (not outcome.is_timed)
         moment_ms = outcome.moment_ms
         if outcome.verdict is Verdict.CONTRADICTING:  # it belongs to the same patient as the first reading
-            marks |= Mark.CONTRADICTS
+            marks |= ReadingFlag.CONTRADICTS
             asked = """SELECT MAX(nth) + 1, person, sensitivity FROM readings
                 WHERE device = ? AND run = ? AND number = ?"""
             nth, *whose = self._file.execute(asked, (device.id, *outcome.place)).fetchone()
@@ -274,21 +281,21 @@ class Taking:
         said = "INSERT INTO readings VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
         self._file.execute(said, row)
         if outcome.verdict is Verdict.KEPT and whose[0] is not None:
-            self._watch(whose[0], reading, At(outcome.moment_ms, *outcome.place, whose[1] or 0))
+            self._watch(whose[0], reading, ReadingPosition(outcome.moment_ms, *outcome.place, whose[1] or 0))
         if whose[0] is not None:
             self._changed[Day(whose[0], self._day(outcome.moment_ms), whose[1])] = reading.arrived_ms or 0
 
-    def _watch(self, person: int, reading: Reading, at: At) -> None:
+    def _watch(self, person: int, reading: Reading, at: ReadingPosition) -> None:
         """Check a reading against the patient's threshold rules and create any alerts."""
         if self._rules is None:
             self._rules = rules_by_person(self._file)
         for plan, rule in self._rules.get(person, ()):
-            if isinstance(rule, Limit) and rule.is_met(reading):
-                hold_against(self._file, person, plan, rule, at)
+            if isinstance(rule, ThresholdRule) and rule.is_met(reading):
+                check_threshold(self._file, person, plan, rule, at)
 
     # --- cache --------------------------------------------------------------------------------------------------------
 
-    def _device(self, names: Names) -> Device:
+    def _device(self, names: Names) -> CachedDevice:
         known = self._devices.get(names)
         if known is None:
             number = recognise(self._file, names, self._typed_alone)
@@ -302,15 +309,15 @@ class Taking:
             self._typed = {serial: one for serial, one in found.items() if one not in self._by_id}
         return self._typed
 
-    def _read(self, number: int) -> Device:
+    def _read(self, number: int) -> CachedDevice:
         asked = "SELECT revoked_ms, moved_ms, is_noted, run, heard_ms FROM devices WHERE id = ?"
         revoked_ms, moved_ms, is_noted, run, heard_ms = self._file.execute(asked, (number,)).fetchone()
-        known = Known(bindings_of(self._file, number), revoked_ms, Clock(moved_ms, bool(is_noted)), run)
-        device = Device(self._file, number, known)
+        known = DeviceState(bindings_of(self._file, number), revoked_ms, Clock(moved_ms, bool(is_noted)), run)
+        device = CachedDevice(self._file, number, known)
         device.heard_ms = heard_ms or 0
         return device
 
-    def _refused(self, device: Device) -> int:
+    def _refused(self, device: CachedDevice) -> int:
         if device.refused is None:
             asked = "SELECT COUNT(*) FROM readings WHERE device = ? AND code IS NOT NULL"
             (device.refused,) = self._file.execute(asked, (device.id,)).fetchone()
@@ -326,7 +333,7 @@ class Taking:
             self._days = Days.of(self._file)
         return self._days.number(moment_ms)
 
-    def _keep(self, devices: Iterable[Device]) -> None:
+    def _keep(self, devices: Iterable[CachedDevice]) -> None:
         """Write the cached changes to devices, runs and days once for the whole batch."""
         runs, heard, changed = [], [], []
         for one in devices:

@@ -20,7 +20,7 @@ from consilium.ledger.api import codec, merkle
 PEAKS_BYTES_MAX: Final = merkle.MOUNTAIN_RANGE_BYTES_MAX
 
 
-class Sealed(NamedTuple):
+class MinuteBatch(NamedTuple):
     """A closed batch of minutes. `place` is its index from 0, and it covers the entries after `begin` up to `end`."""
 
     place: int
@@ -46,11 +46,11 @@ def begin(file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int) 
         return
     (newest,) = file.execute("SELECT MAX(minute) FROM entries WHERE number > ?", (_end(file),)).fetchone()
     if newest is not None and known[0] < newest < minute:
-        _seal(file, gateway, secret, newest)
+        _close_batch(file, gateway, secret, newest)
     file.execute("UPDATE gateways SET since = MAX(?, last + 1) WHERE id = ?", (minute, gateway))
 
 
-def set_right(file: sqlite3.Connection, minute: int) -> None:
+def reset_future_minutes(file: sqlite3.Connection, minute: int) -> None:
     """Move unbatched entries with a future minute to `minute`.
 
     They were written while this computer's clock was ahead, and would otherwise delay all later entries.
@@ -58,11 +58,13 @@ def set_right(file: sqlite3.Connection, minute: int) -> None:
     file.execute("UPDATE entries SET minute = ?1 WHERE number > ?2 AND minute > ?1", (minute, _end(file)))
 
 
-def seal(file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int) -> Sequence[Sealed]:
+def pending_batches(
+    file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int
+) -> Sequence[MinuteBatch]:
     """Return the batches to anchor now: those still pending, or else a new one for all completed minutes."""
     waiting = _waiting(file, gateway)
     if not waiting:
-        _seal(file, gateway, secret, minute - 1)
+        _close_batch(file, gateway, secret, minute - 1)
         waiting = _waiting(file, gateway)
     return waiting
 
@@ -72,7 +74,7 @@ def anchored(file: sqlite3.Connection, gateway: bytes, place: int) -> None:
     file.execute("UPDATE minutes SET is_anchored = 1 WHERE gateway = ? AND place = ?", (gateway, place))
 
 
-def show(file: sqlite3.Connection, secret: bytes, entry: int) -> tuple[bytes, Sealed, Shown]:
+def show(file: sqlite3.Connection, secret: bytes, entry: int) -> tuple[bytes, MinuteBatch, Shown]:
     """Return the gateway, batch and inclusion proof for a log entry.
 
     Raises:
@@ -83,7 +85,7 @@ def show(file: sqlite3.Connection, secret: bytes, entry: int) -> tuple[bytes, Se
     found = file.execute(asked, (entry, entry)).fetchone()
     if found is None:
         raise NOT_KEPT("a reading is anchored one minute after it arrives")
-    gateway, sealed = found[0], Sealed._make(found[1:])
+    gateway, sealed = found[0], MinuteBatch._make(found[1:])
     numbered = _entries(file, sealed.begin, sealed.end)
     if entries.root_of(entries.leaves(secret, sealed.first, sealed.last, numbered)) != sealed.root:
         raise NOT_KEPT("other entries of its batch have already been pruned")
@@ -100,13 +102,13 @@ def history(file: sqlite3.Connection, gateway: bytes, count: int) -> list[bytes]
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _waiting(file: sqlite3.Connection, gateway: bytes) -> list[Sealed]:
+def _waiting(file: sqlite3.Connection, gateway: bytes) -> list[MinuteBatch]:
     asked = """SELECT place, first, last, root, begin, end, history FROM minutes
         WHERE gateway = ? AND NOT is_anchored ORDER BY place"""
-    return [Sealed._make(row) for row in file.execute(asked, (gateway,))]
+    return [MinuteBatch._make(row) for row in file.execute(asked, (gateway,))]
 
 
-def _seal(file: sqlite3.Connection, gateway: bytes, secret: bytes, last: int) -> None:
+def _close_batch(file: sqlite3.Connection, gateway: bytes, secret: bytes, last: int) -> None:
     """Close one batch for all remaining minutes up to and including `last`."""
     asked = "SELECT since, last, count, peaks FROM gateways WHERE id = ?"
     since, before, count, peaks = file.execute(asked, (gateway,)).fetchone()

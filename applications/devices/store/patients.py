@@ -10,8 +10,8 @@ from collections import Counter
 from typing import NamedTuple
 
 from consilium.applications.devices.store import alerts, assignments
-from consilium.applications.devices.store.assignments import Held
-from consilium.applications.devices.store.days import Days, Kept, Mark, gaps, readings
+from consilium.applications.devices.store.assignments import DeviceStatus
+from consilium.applications.devices.store.days import Days, ReadingFlag, StoredReading, gaps, readings
 from consilium.ledger.api import codec
 
 
@@ -22,8 +22,8 @@ class Row(NamedTuple):
     counts the patient's open alerts.
     """
 
-    held: Held
-    last: Kept | None
+    held: DeviceStatus
+    last: StoredReading | None
     today: int
     missing: int
     waiting: int
@@ -45,7 +45,7 @@ def rows(file: sqlite3.Connection, now_ms: int, silent_ms: int, most: int) -> tu
     return [_row(file, one, midnight_ms, waiting[one.person or b""]) for one in found[:most]], len(found)
 
 
-def _row(file: sqlite3.Connection, held: Held, midnight_ms: int, waiting: int) -> Row:
+def _row(file: sqlite3.Connection, held: DeviceStatus, midnight_ms: int, waiting: int) -> Row:
     asked = "SELECT COUNT(*) FROM readings WHERE device = ? AND code IS NOT NULL AND moment_ms >= ?"
     (refused,) = file.execute(asked, (held.device, midnight_ms)).fetchone()
     if held.person is None:
@@ -55,7 +55,7 @@ def _row(file: sqlite3.Connection, held: Held, midnight_ms: int, waiting: int) -
     (last_ms,) = file.execute(asked, (person, held.device)).fetchone()
     since_ms = min(midnight_ms, midnight_ms if last_ms is None else last_ms)
     own = [one for one in readings(file, person, since_ms, codec.UINT_MAX) if one.device == held.device]
-    counted = [one for one in own if Mark.CONTRADICTS not in one.marks]
+    counted = [one for one in own if ReadingFlag.CONTRADICTS not in one.marks]
     today = [one for one in counted if one.moment_ms >= midnight_ms]
     missing = sum(gap.missing for gap in gaps(file, today))
     return Row(held, counted[-1] if counted else None, len(today), missing, waiting, refused)

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from consilium.applications.devices.model.acceptance import Binding, Outcome
-from consilium.applications.devices.model.measurements import GLUCOSE, Kind
+from consilium.applications.devices.model.measurements import GLUCOSE, MeasurementType
 from consilium.applications.devices.model.readings import ClockNote, Reading, Value
 from consilium.applications.devices.store import assignments
-from consilium.applications.devices.store.database import Book, Owner
+from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.config.simulated_clock import reach
 from consilium.testkit.memory.network import MemoryNetwork, network
@@ -29,7 +29,7 @@ def reading(
     value: object = 100,
     *,
     device: str = "serial|D1",
-    kind: Kind = GLUCOSE,
+    kind: MeasurementType = GLUCOSE,
     unit: str = "",
     **more: Any,
 ) -> Reading:
@@ -46,7 +46,7 @@ def clock(device_ms: int | None, gateway_ms: int, device: str = "serial|D1") -> 
 
 
 async def bind(
-    book: Book,
+    book: DeviceDatabase,
     person: bytes,
     since_ms: int = 0,
     *,
@@ -70,7 +70,7 @@ class Home:
     """The ward `north`, with its gateway. Petra has the device D1."""
 
     care: MemoryNetwork
-    book: Book
+    book: DeviceDatabase
     owner: Owner
     gateway: Gateway
 
@@ -93,7 +93,7 @@ class Home:
 @asynccontextmanager
 async def home(folder: Path) -> AsyncIterator[Home]:
     """See `Home`."""
-    async with network() as care, Book(folder / "devices.sqlite") as book:
+    async with network() as care, DeviceDatabase(folder / "devices.sqlite") as book:
         owner = await book.owner(care.north.identity)
         await bind(book, care.petra.identity, now_ms=care.north.clock_ms)
         gateway = Gateway(care.north, book, owner, care.north)

@@ -22,14 +22,14 @@ from consilium.applications.devices import client, contract
 from consilium.applications.devices.errors import UNKNOWN_DEVICE
 from consilium.applications.devices.formats.hub_messages import read_line
 from consilium.applications.devices.model.acceptance import Binding, Verdict
-from consilium.applications.devices.model.alert_rules import Limit, Rule, read_rules
+from consilium.applications.devices.model.alert_rules import Rule, ThresholdRule, read_rules
 from consilium.applications.devices.model.timestamps import moment, written
 from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.alerts import Plan
-from consilium.applications.devices.store.database import Book
-from consilium.applications.devices.store.days import Kept, gaps, readings
+from consilium.applications.devices.store.database import DeviceDatabase
+from consilium.applications.devices.store.days import StoredReading, gaps, readings
 from consilium.applications.devices.tests import replay_files
-from consilium.applications.devices.workflows.hub import Gateway, follow
+from consilium.applications.devices.workflows.hub import Gateway, sync_alerts
 from consilium.client.operations.records import records
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
@@ -50,7 +50,7 @@ SINCE: Final = "2000-01-01T00:00:00Z"
 class Story:
     """What a case keeps: its book, whom it calls what, and what came of each line."""
 
-    book: Book
+    book: DeviceDatabase
     gateway: Gateway
     people: dict[str, bytes] = field(default_factory=dict)
     verdicts: Counter[str] = field(default_factory=Counter)
@@ -146,7 +146,7 @@ class Replay(Adapter):
             await self._bind(story, {"bindings": [bound]})
         line = {"device": device, "number": story.number, "taken": written(step.at_ms or 0)}
         line |= {name: step.said[name] for name in ("kind", "unit", "value", "values") if name in step.said}
-        if isinstance(story.rule, Limit):  # a step that says no more means what the rule is about
+        if isinstance(story.rule, ThresholdRule):  # a step that says no more means what the rule is about
             line = {"kind": story.rule.kind.title, "unit": story.rule.unit, **line}
         came = read_line(json.dumps(line).encode(), UTC, step.at_ms or 0)
         await self._follow(story)
@@ -161,7 +161,7 @@ class Replay(Adapter):
 
     async def _follow(self, story: Story) -> None:
         """What people did on the ledger meanwhile, as a gateway looks each minute."""
-        await follow(self.network.session(0), story.book)
+        await sync_alerts(self.network.session(0), story.book)
 
     # --- what is known afterwards -------------------------------------------------------------------------------------
 
@@ -175,7 +175,7 @@ class Replay(Adapter):
     async def _stream(self, story: Story) -> Mapping[str, Any]:
         kept: dict[str, int] = {}
         missing: dict[str, list[int]] = {}
-        everybody: list[Kept] = []
+        everybody: list[StoredReading] = []
         for name, who in story.people.items():
             own = await story.book.ask(partial(_readings_of, who=who))
             kept[name] = sum(one.counts for one in own)
@@ -221,7 +221,9 @@ class Replay(Adapter):
     async def _story(self, case: Case) -> Story:
         if "story" not in case.notes:
             session = self.network.session(0)
-            book = await self._open.enter_async_context(Book(self._folder / f"{new_id().hex()}.sqlite"))
+            book = await self._open.enter_async_context(
+                DeviceDatabase(self._folder / f"{new_id().hex()}.sqlite")
+            )
             owner = await book.owner(session.identity)
             story = case.notes["story"] = Story(book, Gateway(session, book, owner))
             await self._bind(story, case.notes.get("bindings", {}))
@@ -277,17 +279,17 @@ class Replay(Adapter):
         return found[-1].id
 
 
-def _readings_of(file: Any, who: bytes) -> list[Kept]:
+def _readings_of(file: Any, who: bytes) -> list[StoredReading]:
     return readings(file, assignments.known_person(file, who), 0, codec.UINT_MAX)
 
 
-def _looks_of(file: Any, who: bytes) -> list[alerts.Look]:
-    return alerts.looks_of(file, assignments.person_of(file, who), 0, codec.UINT_MAX)
+def _looks_of(file: Any, who: bytes) -> list[alerts.StoredAlert]:
+    return alerts.alerts_of(file, assignments.person_of(file, who), 0, codec.UINT_MAX)
 
 
 def _device(file: Any, name: str) -> int:
     try:
-        return assignments.named(file, name)
+        return assignments.require_device(file, name)
     except Refused as refusal:
         if refusal.code != UNKNOWN_DEVICE.code:
             raise

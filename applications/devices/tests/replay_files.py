@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.model import measurements, series
-from consilium.applications.devices.model.alert_rules import Limit, read_rules
+from consilium.applications.devices.model.alert_rules import ThresholdRule, read_rules
 from consilium.applications.devices.model.billing_codes import payable_days
-from consilium.applications.devices.model.measurements import Kind
+from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.pulse import pulse_of
 from consilium.applications.devices.model.readings import Contents, Reading
 from consilium.applications.devices.model.timestamps import QUARTER_MS, written
@@ -111,7 +111,7 @@ def _clocks(found: Contents) -> dict[str, Any]:
     return {"correct_readings_by_seconds": moved[0] / 1000} if moved else {}
 
 
-def _series(readings: Sequence[Reading], kind: Kind, zone: tzinfo) -> dict[str, Any]:
+def _series(readings: Sequence[Reading], kind: MeasurementType, zone: tzinfo) -> dict[str, Any]:
     one = series.series_of(readings, kind)
     said = series.overview(one, zone)
     known: dict[str, Any] = {
@@ -166,7 +166,7 @@ def _months(one: series.Series, zone: tzinfo) -> dict[str, Any]:
 
 
 def _beyond(readings: Iterable[Reading], rule: str) -> Iterable[Reading]:
-    limits = [one for one in read_rules([rule]) if isinstance(one, Limit)]
+    limits = [one for one in read_rules([rule]) if isinstance(one, ThresholdRule)]
     return (one for one in readings if any(limit.is_met(one) for limit in limits))
 
 

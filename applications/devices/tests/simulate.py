@@ -24,7 +24,7 @@ from consilium.applications.devices.model.acceptance import Binding, Outcome
 from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading, Value
 from consilium.applications.devices.store import assignments
-from consilium.applications.devices.store.database import BOOK_FILE, Book
+from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.store.days import gaps, readings
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.client.session import Session
@@ -202,7 +202,7 @@ async def simulate(
     slots = size.minutes // EVERY_MINUTES
     began_ms = (session.clock_ms // MINUTE_MS + 1 + size.devices // BOUND_A_MINUTE) * MINUTE_MS
     devices = [Simulated(one, fault_of(seed, one), began_ms, slots) for one in range(size.devices)]
-    async with Book(folder / BOOK_FILE) as book:
+    async with DeviceDatabase(folder / DATABASE_FILE) as book:
         owner = await book.owner(session.identity)
         await book.change(partial(_prepare, devices=devices, now_ms=began_ms), of_devices=True)
         progress(f"{size.devices} devices are bound")
@@ -253,7 +253,14 @@ async def simulate(
             )
     counted = Counter(one.fault for one in devices)
     return Found(
-        messages, counted, wrong, missing, roots, taking_s, anchoring_s, (folder / BOOK_FILE).stat().st_size
+        messages,
+        counted,
+        wrong,
+        missing,
+        roots,
+        taking_s,
+        anchoring_s,
+        (folder / DATABASE_FILE).stat().st_size,
     )
 
 

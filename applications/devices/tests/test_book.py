@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.devices.model.acceptance import Binding, run_told
+from consilium.applications.devices.model.acceptance import Binding, device_run_number
 from consilium.applications.devices.store import assignments, minutes
-from consilium.applications.devices.store.database import Book
-from consilium.applications.devices.store.days import Days, Kept, Mark, gaps, readings
+from consilium.applications.devices.store.database import DeviceDatabase
+from consilium.applications.devices.store.days import Days, ReadingFlag, StoredReading, gaps, readings
 from consilium.applications.devices.store.pruning import prune
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, reading
 from consilium.ledger.errors import Refused
@@ -22,17 +22,17 @@ NOON_MS = 20_000 * DAY_MS + 12 * HOUR_MS
 
 
 @pytest.fixture
-async def book(tmp_path: Path) -> AsyncIterator[Book]:
-    async with Book(tmp_path / "book") as opened:
+async def book(tmp_path: Path) -> AsyncIterator[DeviceDatabase]:
+    async with DeviceDatabase(tmp_path / "book") as opened:
         await opened.owner(NORTH)
         yield opened
 
 
-async def kept_of(book: Book, who: bytes = PETRA) -> list[Kept]:
+async def kept_of(book: DeviceDatabase, who: bytes = PETRA) -> list[StoredReading]:
     return await book.ask(lambda file: readings(file, assignments.person_of(file, who), 0, 2**62))
 
 
-async def test_missing_numbers_show_until_they_come(book: Book) -> None:
+async def test_missing_numbers_show_until_they_come(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     await book.take([reading(one, NOON_MS + one * MINUTE_MS) for one in (1, 2, 6, 7, 9)], NOON_MS + HOUR_MS)
     own = await kept_of(book)
@@ -41,10 +41,10 @@ async def test_missing_numbers_show_until_they_come(book: Book) -> None:
     own = await kept_of(book)
     assert await book.ask(lambda file: gaps(file, own)) == []
     assert [one.number for one in own] == list(range(1, 10))
-    assert [one.number for one in own if Mark.OUT_OF_ORDER in one.marks] == [3, 4, 5, 8]
+    assert [one.number for one in own if ReadingFlag.OUT_OF_ORDER in one.marks] == [3, 4, 5, 8]
 
 
-async def test_both_values_stay_and_the_first_counts(book: Book) -> None:
+async def test_both_values_stay_and_the_first_counts(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     first, second = reading(1, NOON_MS, 97), reading(1, NOON_MS, 152)
     await book.take([first, second, second, first], NOON_MS)
@@ -55,12 +55,12 @@ async def test_both_values_stay_and_the_first_counts(book: Book) -> None:
     ]
 
 
-async def test_who_is_told_late_gets_what_had_come(book: Book) -> None:
+async def test_who_is_told_late_gets_what_had_come(book: DeviceDatabase) -> None:
     """The nurse writes down at noon who got the device in the morning."""
     await book.take([reading(one, NOON_MS + one * HOUR_MS) for one in range(4)], NOON_MS + 4 * HOUR_MS)
     assert await kept_of(book) == []
     await bind(book, PETRA, NOON_MS + HOUR_MS)
-    device = await book.ask(lambda file: assignments.named(file, "D1"))
+    device = await book.ask(lambda file: assignments.require_device(file, "D1"))
     assert await book.take_up(device) == 3
     assert [one.number for one in await kept_of(book)] == [1, 2, 3]
     assert await book.take_up(device) == 0
@@ -68,7 +68,7 @@ async def test_who_is_told_late_gets_what_had_come(book: Book) -> None:
     assert [one.times for one in await kept_of(book)] == [1, 1, 2]
 
 
-async def test_each_that_was_refused_is_taken_up(book: Book) -> None:
+async def test_each_that_was_refused_is_taken_up(book: DeviceDatabase) -> None:
     """A device without runs begins to count anew each day."""
     for day in range(3):
         for _ in range(2):  # it sends again what was refused
@@ -79,7 +79,7 @@ async def test_each_that_was_refused_is_taken_up(book: Book) -> None:
     assert [str(one.reading.values[0].number) for one in await kept_of(book)] == ["100", "101", "102"]
 
 
-async def test_what_is_refused_takes_no_kept_reading_s_place(book: Book) -> None:
+async def test_what_is_refused_takes_no_kept_reading_s_place(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     await book.take([reading(1, NOON_MS)], NOON_MS)
     await book.change(lambda file: assignments.revoke(file, 1, NOON_MS + 1, NOON_MS + 1), of_devices=True)
@@ -89,7 +89,7 @@ async def test_what_is_refused_takes_no_kept_reading_s_place(book: Book) -> None
     assert [(one.number, one.times) for one in await kept_of(book)] == [(1, 2)]
 
 
-async def test_a_device_is_one_whatever_it_calls_itself(book: Book) -> None:
+async def test_a_device_is_one_whatever_it_calls_itself(book: DeviceDatabase) -> None:
     await bind(book, PETRA, device="4711")
     names = ["4711", "urn:acme|4711"]
     for name in names:
@@ -103,7 +103,7 @@ async def test_a_device_is_one_whatever_it_calls_itself(book: Book) -> None:
     assert outcome.moment_ms == NOON_MS + HOUR_MS
 
 
-async def test_who_hands_a_device_on_and_says_so_late_gives_each_their_own(book: Book) -> None:
+async def test_who_hands_a_device_on_and_says_so_late_gives_each_their_own(book: DeviceDatabase) -> None:
     """The device was Paul's from noon on, and the nurse writes it down in the evening. One reading of his has a time of
     the morning: the clock stood still."""
     await bind(book, PETRA)
@@ -120,7 +120,7 @@ async def test_who_hands_a_device_on_and_says_so_late_gives_each_their_own(book:
     assert [(one.number, one.marks) for one in await kept_of(book, PAUL)] == [(4, 0), (5, 0)]
 
 
-async def test_an_emptied_memory_counts_as_it_did_before(book: Book) -> None:
+async def test_an_emptied_memory_counts_as_it_did_before(book: DeviceDatabase) -> None:
     await bind(book, PETRA, until_ms=NOON_MS)
     await book.take([reading(1, NOON_MS - HOUR_MS)], NOON_MS - HOUR_MS)
     await bind(book, PAUL, NOON_MS, is_cleared=True)
@@ -128,22 +128,22 @@ async def test_an_emptied_memory_counts_as_it_did_before(book: Book) -> None:
     (gap,) = await book.ask(
         lambda file: gaps(file, readings(file, assignments.person_of(file, PAUL), 0, 2**62))
     )
-    assert (run_told(gap.run), gap.first, gap.last) == (1, 2, 2)
+    assert (device_run_number(gap.run), gap.first, gap.last) == (1, 2, 2)
     newest = await book.ask(lambda file: assignments.entry_of(file, "D1", 1, 1))
     assert newest > await book.ask(lambda file: file.execute("SELECT MIN(entry) FROM readings").fetchone()[0])
     assert [one.number for one in await kept_of(book)] == [1]
 
 
-async def test_another_program_binds_while_readings_come(book: Book) -> None:
+async def test_another_program_binds_while_readings_come(book: DeviceDatabase) -> None:
     await book.take([reading(1, NOON_MS)], NOON_MS)
-    async with Book(book.path) as other:
+    async with DeviceDatabase(book.path) as other:
         await bind(other, PETRA)
     (outcome,) = await book.take([reading(2, NOON_MS + MINUTE_MS)], NOON_MS + MINUTE_MS)
     assert outcome is not None
     assert outcome.verdict == "kept"
 
 
-async def test_nobody_has_a_device_that_somebody_has(book: Book) -> None:
+async def test_nobody_has_a_device_that_somebody_has(book: DeviceDatabase) -> None:
     await bind(book, PETRA, NOON_MS)
     with pytest.raises(Refused, match="bound_already"):
         await bind(book, PAUL, NOON_MS + HOUR_MS)
@@ -154,7 +154,7 @@ async def test_nobody_has_a_device_that_somebody_has(book: Book) -> None:
         await book.change(lambda file: assignments.release(file, 1, NOON_MS, NOON_MS))
 
 
-async def test_what_was_refused_is_told_by_device(book: Book) -> None:
+async def test_what_was_refused_is_told_by_device(book: DeviceDatabase) -> None:
     await bind(book, PETRA, NOON_MS)
     await book.take([reading(one, NOON_MS - HOUR_MS) for one in (1, 2)], NOON_MS)
     assert await book.ask(lambda file: assignments.devices_of(file, PETRA)) == [1]
@@ -165,7 +165,7 @@ async def test_what_was_refused_is_told_by_device(book: Book) -> None:
 
 @pytest.mark.parametrize("set_by", ["the gateway", "hand"])
 async def test_what_was_refused_for_a_wrong_clock_and_counts_later_is_refused_no_more(
-    book: Book, set_by: str
+    book: DeviceDatabase, set_by: str
 ) -> None:
     await bind(book, PETRA)
     ahead = [reading(one, NOON_MS + DAY_MS, arrived_ms=NOON_MS) for one in (1, 2)]
@@ -186,7 +186,7 @@ async def test_what_was_refused_for_a_wrong_clock_and_counts_later_is_refused_no
     assert await refused(0) == 1
 
 
-async def test_another_day_s_reading_of_the_same_number_stays_refused(book: Book) -> None:
+async def test_another_day_s_reading_of_the_same_number_stays_refused(book: DeviceDatabase) -> None:
     """A device without runs begins to count anew each day, and says the same on both."""
     await book.take([reading(1, NOON_MS, run=0)], NOON_MS)
     await bind(book, PETRA, NOON_MS + DAY_MS)
@@ -196,7 +196,7 @@ async def test_another_day_s_reading_of_the_same_number_stays_refused(book: Book
     assert await book.ask(lambda file: assignments.refused(file, [1], 0)) == refused
 
 
-async def test_who_was_named_by_mistake_never_had_it(book: Book) -> None:
+async def test_who_was_named_by_mistake_never_had_it(book: DeviceDatabase) -> None:
     """`release --at` with the minute that `bind` printed takes all of it back."""
     bound_ms = NOON_MS + 25_000
     await bind(book, PAUL, bound_ms)
@@ -208,7 +208,7 @@ async def test_who_was_named_by_mistake_never_had_it(book: Book) -> None:
     assert (len(await kept_of(book, PAUL)), len(await kept_of(book))) == (0, 3)
 
 
-async def test_a_stolen_device_that_was_found_is_bound_anew(book: Book) -> None:
+async def test_a_stolen_device_that_was_found_is_bound_anew(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     await book.change(lambda file: assignments.revoke(file, 1, NOON_MS, NOON_MS), of_devices=True)
     (refused,) = await book.take([reading(1, NOON_MS)], NOON_MS)
@@ -218,20 +218,20 @@ async def test_a_stolen_device_that_was_found_is_bound_anew(book: Book) -> None:
     assert (len(await kept_of(book, PAUL)), len(await kept_of(book))) == (1, 0)
 
 
-async def test_a_device_is_meant_by_what_is_printed_on_it(book: Book) -> None:
+async def test_a_device_is_meant_by_what_is_printed_on_it(book: DeviceDatabase) -> None:
     await bind(book, PETRA, device="urn:serial|SN-4711")
     await bind(book, PAUL, device="urn:serial|84711")
     for text in ("4711", "sn 4711", "SN4711", "urn:serial|SN-4711"):
-        assert await book.ask(lambda file, text=text: assignments.named(file, text)) == 1
+        assert await book.ask(lambda file, text=text: assignments.require_device(file, text)) == 1
     for text in ("11", "%", ""):
         with pytest.raises(Refused, match="unknown_device"):
-            await book.ask(lambda file, text=text: assignments.named(file, text))
+            await book.ask(lambda file, text=text: assignments.require_device(file, text))
     await bind(book, PAUL, device="urn:other|sn4711")
     with pytest.raises(Refused, match="several"):
-        await book.ask(lambda file: assignments.named(file, "sn 4711"))
+        await book.ask(lambda file: assignments.require_device(file, "sn 4711"))
 
 
-async def test_a_device_is_recognised_however_its_serial_number_was_typed(book: Book) -> None:
+async def test_a_device_is_recognised_however_its_serial_number_was_typed(book: DeviceDatabase) -> None:
     await bind(book, PETRA, device="sn 0812")
     names = ["SN-0812", "SN-0812", "sN-0812"]  # the last one is another device: this one has sent by now
     outcomes = await book.take(
@@ -243,7 +243,7 @@ async def test_a_device_is_recognised_however_its_serial_number_was_typed(book: 
     assert outcome.verdict == "kept"
 
 
-async def test_who_has_a_device_had_it_before_too(book: Book) -> None:
+async def test_who_has_a_device_had_it_before_too(book: DeviceDatabase) -> None:
     """The nurse wrote it down at noon, and says in the evening that it was handed over in the morning."""
     await book.take([reading(one, NOON_MS + (one - 3) * HOUR_MS) for one in range(6)], NOON_MS + 2 * HOUR_MS)
     await bind(book, PETRA, NOON_MS, now_ms=NOON_MS + 2 * HOUR_MS)
@@ -257,7 +257,7 @@ async def test_who_has_a_device_had_it_before_too(book: Book) -> None:
     assert [one.times for one in await kept_of(book)] == [1, 1, 1, 1, 2]
 
 
-async def test_a_memory_is_emptied_after_somebody_got_the_device(book: Book) -> None:
+async def test_a_memory_is_emptied_after_somebody_got_the_device(book: DeviceDatabase) -> None:
     await bind(book, PETRA, until_ms=NOON_MS)
     await bind(book, PAUL, NOON_MS)
     hour = NOON_MS + HOUR_MS
@@ -275,26 +275,26 @@ async def test_a_memory_is_emptied_after_somebody_got_the_device(book: Book) -> 
     ]
 
 
-async def test_a_device_is_recognised_by_the_serial_number_that_was_typed(book: Book) -> None:
+async def test_a_device_is_recognised_by_the_serial_number_that_was_typed(book: DeviceDatabase) -> None:
     await bind(book, PETRA, device="4711")
     first, second = [reading(1, NOON_MS, device=f"urn:{maker}|4711") for maker in ("acme", "other")]
     outcomes = await book.take([first, second, reading(2, NOON_MS, device="urn:acme|4711")], NOON_MS)
     assert [one.verdict for one in outcomes if one] == ["kept", "refused", "kept"]
 
 
-async def test_a_book_is_one_institution_s(book: Book) -> None:
+async def test_a_book_is_one_institution_s(book: DeviceDatabase) -> None:
     with pytest.raises(Refused, match="anothers_book"):
         await book.owner(some("south"))
 
 
-async def test_what_is_old_is_dropped_and_the_rest_stays(book: Book) -> None:
+async def test_what_is_old_is_dropped_and_the_rest_stays(book: DeviceDatabase) -> None:
     await bind(book, PETRA, NOON_MS)
     for day in (0, 50):
         at_ms = NOON_MS + day * DAY_MS
         await book.take([reading(day, at_ms)], at_ms)
     await book.change(lambda file: minutes.begin(file, NORTH, bytes(32), NOON_MS // MINUTE_MS))
     (sealed,) = await book.change(
-        lambda file: minutes.seal(file, NORTH, bytes(32), (NOON_MS + 60 * DAY_MS) // MINUTE_MS)
+        lambda file: minutes.pending_batches(file, NORTH, bytes(32), (NOON_MS + 60 * DAY_MS) // MINUTE_MS)
     )
     now_ms = NOON_MS + 60 * DAY_MS
     for is_anchored, left in ((False, 3), (True, 1)):
@@ -305,7 +305,7 @@ async def test_what_is_old_is_dropped_and_the_rest_stays(book: Book) -> None:
         assert [one.number for one in await kept_of(book)] == [50]
 
 
-async def test_a_commit_that_fails_leaves_the_book_usable(book: Book) -> None:
+async def test_a_commit_that_fails_leaves_the_book_usable(book: DeviceDatabase) -> None:
     """As on a full disk: here a constraint is found broken at the end."""
 
     def half(file: Any) -> None:
@@ -322,7 +322,7 @@ async def test_a_commit_that_fails_leaves_the_book_usable(book: Book) -> None:
     assert outcome.verdict == "kept"
 
 
-async def test_what_refuses_leaves_nothing_behind(book: Book) -> None:
+async def test_what_refuses_leaves_nothing_behind(book: DeviceDatabase) -> None:
     def half(file: Any) -> None:
         assignments.bind(file, assignments.new_device(file, ("D2",)), Binding(PETRA, 0), 0)
         raise Refused("devices.bad_line")

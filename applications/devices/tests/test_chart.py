@@ -12,25 +12,27 @@ from msgspec.structs import replace
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC
 from consilium.applications.devices.model.readings import Value
-from consilium.applications.devices.store.alerts import Look
-from consilium.applications.devices.store.days import Gap, Kept, Mark
+from consilium.applications.devices.store.alerts import StoredAlert
+from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
 from consilium.applications.devices.workflows import daily_record
 from consilium.applications.devices.workflows.daily_record import Content
 from consilium.testkit.contracts import some
 
 MIDNIGHT_MS = 20_000 * DAY_MS
-PLAIN = Mark(0)
+PLAIN = ReadingFlag(0)
 NAMES = {1: ("urn:serial|D1",)}
 
 
-def kept(number: int, after_minutes: int, value: object = 100, marks: Mark = PLAIN, **more: Any) -> Kept:
+def kept(
+    number: int, after_minutes: int, value: object = 100, marks: ReadingFlag = PLAIN, **more: Any
+) -> StoredReading:
     taken_ms = MIDNIGHT_MS + after_minutes * MINUTE_MS
     came = reading(number, taken_ms, value, device="urn:serial|D1", **more)
-    return Kept(1, 1, number, taken_ms, marks, 0, 1, came)
+    return StoredReading(1, 1, number, taken_ms, marks, 0, 1, came)
 
 
-def content(*day: Kept, gaps: tuple[Gap, ...] = (), looks: tuple[Look, ...] = ()) -> Content:
+def content(*day: StoredReading, gaps: tuple[Gap, ...] = (), looks: tuple[StoredAlert, ...] = ()) -> Content:
     ordered = sorted(day, key=lambda one: one.moment_ms)
     return Content(date(2024, 10, 4), MIDNIGHT_MS, MIDNIGHT_MS + DAY_MS, ordered, gaps, looks, NAMES)
 
@@ -65,7 +67,7 @@ def test_a_reading_of_several_numbers_stays_one() -> None:
 
 
 def test_the_second_value_of_a_reading_counts_nowhere() -> None:
-    found = readers.read(record(content(kept(1, 5), kept(1, 6, 300, Mark.CONTRADICTS))), UTC)
+    found = readers.read(record(content(kept(1, 5), kept(1, 6, 300, ReadingFlag.CONTRADICTS))), UTC)
     assert [str(one.values[0].number) for one in found.readings if one.counts] == ["100"]
     assert len(found.readings) == 2
 
@@ -74,9 +76,9 @@ def test_the_page_says_what_is_wrong_and_who_looked() -> None:
     gap = Gap(1, 1, 3, 5, MIDNIGHT_MS + 10 * MINUTE_MS, MIDNIGHT_MS + 30 * MINUTE_MS)
     day = [
         kept(1, 5),
-        kept(2, 10, 96, Mark.LATE),
-        kept(6, 30, 98, Mark.UNTIMED),
-        kept(6, 31, 300, Mark.CONTRADICTS),
+        kept(2, 10, 96, ReadingFlag.LATE),
+        kept(6, 30, 98, ReadingFlag.UNTIMED),
+        kept(6, 31, 300, ReadingFlag.CONTRADICTS),
     ]
     day[0] = day[0]._replace(moved_ms=-7_200_000)
     times = (
@@ -85,7 +87,7 @@ def test_the_page_says_what_is_wrong_and_who_looked() -> None:
         MIDNIGHT_MS + 18 * MINUTE_MS,
         MIDNIGHT_MS + 40 * MINUTE_MS,
     )
-    look = Look(
+    look = StoredAlert(
         some("look"),
         some("petra"),
         "sugar",

@@ -16,7 +16,7 @@ from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.devices.cli.commands import app
 from consilium.applications.devices.cli.context import device_name
 from consilium.applications.devices.model.measurements import OXYGEN
-from consilium.applications.devices.store.database import BOOK_FILE, Book
+from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.tests.home import MINUTE_MS, bind, reading
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.ledger.errors import Refused
@@ -40,14 +40,14 @@ def here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def begin_anew() -> None:
-    for old in Path().glob(f"{BOOK_FILE}*"):
+    for old in Path().glob(f"{DATABASE_FILE}*"):
         old.unlink()
 
 
 async def sent(care: MemoryNetwork) -> None:
     """Petra's sensor has sent four readings. Networks in memory are new for each command, and so is the book."""
     begin_anew()
-    async with Book(Path(BOOK_FILE)) as book:
+    async with DeviceDatabase(Path(DATABASE_FILE)) as book:
         owner = await book.owner(care.north.identity)
         await bind(book, care.petra.identity, device="urn:serial|4711")
         gateway = Gateway(care.north, book, owner)
@@ -84,7 +84,7 @@ def test_readings_are_told_with_what_is_wrong() -> None:
 def test_who_only_asks_writes_nothing() -> None:
     """Else a look at readings would wait for the gateway, and the gateway for it."""
     assert run("readings", "--patient", NORTH)["readings"] == []
-    with closing(sqlite3.connect(BOOK_FILE)) as file:
+    with closing(sqlite3.connect(DATABASE_FILE)) as file:
         assert file.execute("SELECT who FROM people").fetchall() == [(bytes.fromhex(PETRA),)]
 
 

@@ -13,10 +13,10 @@ from consilium.applications.devices.model import acceptance
 from consilium.applications.devices.model.acceptance import (
     Binding,
     Clock,
-    Known,
+    DeviceState,
     Outcome,
-    Place,
     Run,
+    SequencePosition,
     clock_of,
 )
 from consilium.applications.devices.model.readings import ClockNote, Reading
@@ -31,22 +31,22 @@ class Shelf:
     """A device by itself, in dictionaries."""
 
     def __init__(self, *bindings: Binding, revoked_ms: int | None = None) -> None:
-        self.known = Known(bindings or ALWAYS, revoked_ms)
+        self.known = DeviceState(bindings or ALWAYS, revoked_ms)
         self.runs: dict[int, Run] = {}
-        self.kept: dict[Place, list[Reading]] = {}
-        self.first: dict[Place, Outcome] = {}
+        self.kept: dict[SequencePosition, list[Reading]] = {}
+        self.first: dict[SequencePosition, Outcome] = {}
 
     def run(self, run: int) -> Run | None:
         return self.runs.get(run)
 
-    def before(self, place: Place) -> Sequence[Reading]:
+    def before(self, place: SequencePosition) -> Sequence[Reading]:
         return self.kept.get(place, ())
 
-    def whose(self, place: Place) -> bytes | None:
+    def whose(self, place: SequencePosition) -> bytes | None:
         holder = self.first[place].holder
         return holder.person if holder else None
 
-    def beside(self, place: Place, minute: int) -> tuple[int, int] | None:
+    def beside(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
         own = {one.number: outcome.moment_ms for one, outcome in self.first.items() if one.run == place.run}
         came = [
             one.number

@@ -15,11 +15,11 @@ from consilium.applications.devices.formats import readers
 from consilium.applications.devices.model.measurements import OXYGEN, TEMPERATURE
 from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.alerts import Plan
-from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.store.days import Day
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, Home, bind, home, reading
 from consilium.applications.devices.workflows import recording
-from consilium.applications.devices.workflows.hub import Gateway, asked_by_others, follow
+from consilium.applications.devices.workflows.hub import Gateway, external_alerts, sync_alerts
 from consilium.applications.devices.workflows.recording import content_of
 from consilium.client.operations.charts import charts
 from consilium.client.operations.network.history import certified_height
@@ -108,7 +108,7 @@ async def test_three_low_readings_are_looked_at_once(tmp_path: Path) -> None:
             await at.measure(number, value, kind=OXYGEN)
             await at.pass_time(MINUTE_MS)
             assert (await at.gateway.tick()).flagged == (number == 4)
-        (look,) = await follow(care.north, at.book)
+        (look,) = await sync_alerts(care.north, at.book)
         assert (look.person, look.rule, look.state) == (
             care.petra.identity,
             "oxygen saturation below 90 % in three readings in a row",
@@ -117,10 +117,10 @@ async def test_three_low_readings_are_looked_at_once(tmp_path: Path) -> None:
         assert (await client.asked(care.session(nurse), nurse.identity))[0] == [look.id]
         assert await code_of(client.close(care.session(nurse), look.id)) == "devices.not_answered"
         await client.answer(care.session(nurse), look.id)
-        (look,) = await follow(care.north, at.book)
+        (look,) = await sync_alerts(care.north, at.book)
         assert (look.state, look.answered_by) == ("answered", nurse.identity)
         await client.close(care.session(nurse), look.id)
-        assert await follow(care.north, at.book) == []
+        assert await sync_alerts(care.north, at.book) == []
         for number in (6, 7, 8):  # it goes on: somebody is to look again
             await at.measure(number, 85, kind=OXYGEN)
             await at.pass_time(MINUTE_MS)
@@ -170,13 +170,13 @@ async def test_who_looked_goes_into_the_chart_of_that_day_and_class(tmp_path: Pa
         await at.measure(1, 97)
         await at.measure(1, 39, kind=TEMPERATURE, device="serial|D2")
         await at.gateway.flag()
-        (look,) = await follow(at.care.north, at.book)
+        (look,) = await sync_alerts(at.care.north, at.book)
         await at.pass_time(2 * DAY_MS)
         first = {one.record: one for one in (await at.gateway.tick()).recorded}
         assert len(first) == 2
         await client.answer(at.care.session(nurse), look.id)
         await client.close(at.care.session(nurse), look.id)
-        await follow(at.care.north, at.book)
+        await sync_alerts(at.care.north, at.book)
         await at.pass_time(DAY_MS)
         (again,) = (await at.gateway.tick()).recorded
         assert again.version == 2
@@ -198,10 +198,10 @@ async def test_a_patient_who_stays_silent_is_asked_for_again(tmp_path: Path) -> 
             assert await at.gateway.flag() == 0
             await at.pass_time(2 * HOUR_MS)
             assert await at.gateway.flag() == 1
-            (look,) = await follow(north, at.book)
+            (look,) = await sync_alerts(north, at.book)
             await client.answer(north, look.id)
             await client.close(north, look.id)
-            assert await follow(north, at.book) == []
+            assert await sync_alerts(north, at.book) == []
 
 
 async def test_who_has_just_got_a_device_is_not_silent(tmp_path: Path) -> None:
@@ -243,7 +243,7 @@ async def test_two_programs_record_a_day_once(tmp_path: Path, monkeypatch: pytes
         return await real(*arguments, **options)
 
     monkeypatch.setattr(recording, "import_records", slow)
-    async with home(tmp_path) as at, Book(at.book.path) as book:
+    async with home(tmp_path) as at, DeviceDatabase(at.book.path) as book:
         await at.measure(1)
         await at.pass_time(2 * DAY_MS)
         first = asyncio.create_task(at.gateway.tick())
@@ -296,7 +296,7 @@ async def test_who_takes_a_look_s_id_keeps_nobody_from_being_asked(tmp_path: Pat
         await client.plan(south, some("another"), bytes(32), [south.identity], 15)
         await client.flag(south, look.id, some("another"))
         assert [await at.gateway.flag() for _ in range(2)] == [0, 1]
-        (look,) = await follow(north, at.book)
+        (look,) = await sync_alerts(north, at.book)
         (known,) = await client.looks(north, [look.id])
         assert known is not None
         assert (look.state, known.institution) == ("flagged", north.identity)
@@ -344,10 +344,10 @@ async def test_closing_a_look_corrects_the_chart_at_night(tmp_path: Path) -> Non
         await at.gateway.flag()
         await at.pass_time(2 * DAY_MS - at.now_ms % DAY_MS + 2 * HOUR_MS)
         assert len((await at.gateway.tick()).recorded) == 1
-        (look,) = await follow(north, at.book)
+        (look,) = await sync_alerts(north, at.book)
         await client.answer(north, look.id)
         await client.close(north, look.id)
-        await follow(north, at.book)
+        await sync_alerts(north, at.book)
         await at.pass_time(22 * HOUR_MS)
         assert not (await at.gateway.tick()).recorded
         await at.pass_time(2 * HOUR_MS)
@@ -357,7 +357,7 @@ async def test_closing_a_look_corrects_the_chart_at_night(tmp_path: Path) -> Non
 async def test_what_is_asked_is_not_taken_for_closed_before_it_is_certified(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with home(tmp_path) as at, Book(tmp_path / "south.sqlite") as book:
+    async with home(tmp_path) as at, DeviceDatabase(tmp_path / "south.sqlite") as book:
         south = at.care.south
         owner = await book.owner(south.identity)
         await plan_for(at, south.identity, rules="blood glucose below 54")
@@ -367,22 +367,22 @@ async def test_what_is_asked_is_not_taken_for_closed_before_it_is_certified(
         with monkeypatch.context() as patch:
             patch.setattr(south.rpc, "state", AsyncMock(return_value=(None, before)))
             patch.setattr(south.rpc, "states", AsyncMock(side_effect=lambda keys: [None] * len(keys)))
-            assert await asked_by_others(south, book, owner) == {}
+            assert await external_alerts(south, book, owner) == {}
         await at.care.catch_up()
-        assert len(await asked_by_others(south, book, owner)) == 1
+        assert len(await external_alerts(south, book, owner)) == 1
 
 
 async def test_another_institution_finds_what_it_is_asked(tmp_path: Path) -> None:
-    async with home(tmp_path) as at, Book(tmp_path / "south.sqlite") as book:
+    async with home(tmp_path) as at, DeviceDatabase(tmp_path / "south.sqlite") as book:
         south = at.care.south
         owner = await book.owner(south.identity)
         await plan_for(at, south.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
         await at.gateway.flag()
         await at.care.catch_up()
-        ((look, found),) = (await asked_by_others(south, book, owner)).items()
+        ((look, found),) = (await external_alerts(south, book, owner)).items()
         assert found.institution == at.care.north.identity
         await client.answer(south, look)
         await client.close(south, look)
-        assert await asked_by_others(south, book, owner) == {}
-        assert await asked_by_others(at.care.north, at.book, at.owner) == {}
+        assert await external_alerts(south, book, owner) == {}
+        assert await external_alerts(at.care.north, at.book, at.owner) == {}

@@ -11,7 +11,7 @@ import pytest
 from consilium.applications.devices.model.acceptance import Binding
 from consilium.applications.devices.model.readings import Reading
 from consilium.applications.devices.store import assignments
-from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.store.days import readings
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, reading
 from consilium.testkit.contracts import some
@@ -22,7 +22,7 @@ HANDED_MS = BEGAN_MS + 10 * HOUR_MS
 SET_BACK_MS = (0, 5 * MINUTE_MS, 3 * HOUR_MS, 9 * HOUR_MS)
 
 
-async def hand_on(book: Book, now_ms: int, *, is_cleared: bool) -> None:
+async def hand_on(book: DeviceDatabase, now_ms: int, *, is_cleared: bool) -> None:
     def write(file: Any) -> None:
         assignments.release(file, 1, HANDED_MS, now_ms)
         assignments.bind(file, 1, Binding(PAUL, HANDED_MS, is_cleared=is_cleared), now_ms)
@@ -40,7 +40,7 @@ async def test_nothing_of_the_new_patient_is_in_the_old_chart(seed: int, tmp_pat
     is_cleared, run, told_ms = chance.random() < 0.4, chance.choice([0, 1]), chance.choice([0, 3 * HOUR_MS])
     ahead_ms, number, is_told, memory = 0, 0, False, list[Reading]()
     last_of_petra, value, now_ms = 0, 0, BEGAN_MS
-    async with Book(tmp_path / "book") as book:
+    async with DeviceDatabase(tmp_path / "book") as book:
         await book.owner(NORTH)
         await bind(book, PETRA, BEGAN_MS)
         while now_ms < HANDED_MS + 12 * HOUR_MS:

@@ -13,7 +13,7 @@ from consilium.applications.devices import contract
 from consilium.applications.devices.model import entries
 from consilium.applications.devices.model.entries import Came
 from consilium.applications.devices.store import minutes
-from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, bind, reading
 from consilium.ledger import codec
 from consilium.testkit.contracts import APP, SOUTH, START_MS, ContractHarness, some
@@ -26,7 +26,7 @@ async def lived(path: Path, *, measure: bool) -> tuple[list[bytes], ContractHarn
     """What a gateway tells the ledger within some minutes, and the ledger afterwards."""
     world, told = ContractHarness().populate(), []
     world.time_ms = NOW_MS
-    async with Book(path) as book:
+    async with DeviceDatabase(path) as book:
         owner = await book.owner(SOUTH.id)
         if measure:
             for number in range(PATIENTS):
@@ -45,7 +45,9 @@ async def lived(path: Path, *, measure: bool) -> tuple[list[bytes], ContractHarn
                 ]
                 await book.take(came, at_ms - 1)
             (sealed,) = await book.change(
-                lambda file, at_ms=at_ms: minutes.seal(file, APP.id, owner.secret, at_ms // MINUTE_MS)
+                lambda file, at_ms=at_ms: minutes.pending_batches(
+                    file, APP.id, owner.secret, at_ms // MINUTE_MS
+                )
             )
             world.time_ms = at_ms
             world.ok(APP, sealed.body)

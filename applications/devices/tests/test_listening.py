@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.devices.store.days import Mark, readings
+from consilium.applications.devices.store.days import ReadingFlag, readings
 from consilium.applications.devices.tests.home import Home, home
 from consilium.applications.devices.workflows.listener import (
     HOST,
@@ -101,7 +101,7 @@ async def test_a_clock_that_began_anew_keeps_no_reading_back(tmp_path: Path) -> 
         assert [next(iter(one)) for one in answers] == ["kept", "clocks", "kept", "clocks", "kept"]
         kept = await at.book.ask(lambda file: readings(file, 1, 0, 2**62))
     assert {one.number: (now_ms - one.moment_ms) // 60_000 for one in kept} == {1: 0, 2: 3, 3: 0}
-    assert [one.number for one in kept if Mark.UNTIMED in one.marks] == [1, 3]
+    assert [one.number for one in kept if ReadingFlag.UNTIMED in one.marks] == [1, 3]
 
 
 async def test_a_file_of_lines_may_begin_with_a_wrong_one(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consilium.applications.devices.cli.plot_descriptions import Plot, described
+from consilium.applications.devices.cli.plot_descriptions import Plot, describe_plot
 from consilium.applications.devices.cli.plots import DARK, LIGHT, draw
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.series import Series
@@ -67,7 +67,7 @@ def test_days_without_readings_break_the_line_through_the_means() -> None:
 
 
 def test_the_words_say_what_the_picture_shows() -> None:
-    said = described(
+    said = describe_plot(
         plot(day(9, 10), target=(70, 140), late=[START_MS], corrected=[START_MS, START_MS + 600_000])
     )
     assert said == (
@@ -80,13 +80,13 @@ def test_the_words_say_what_the_picture_shows() -> None:
     svg = ElementTree.fromstring(draw(plot(day()), "svg"))
     assert (svg.findtext(f"{SVG}title"), svg.findtext(f"{SVG}desc")) == (
         "Blood glucose, mg/dL",
-        described(plot(day())),
+        describe_plot(plot(day())),
     )
 
 
 def test_a_day_without_readings_is_a_gap() -> None:
     nothing = series([], [], measurements.GLUCOSE)
-    assert "No readings from 00:00 to 00:00 (1 d)." in described(plot(nothing))
+    assert "No readings from 00:00 to 00:00 (1 d)." in describe_plot(plot(nothing))
     assert draw(plot(nothing)).startswith(b"\x89PNG")
 
 

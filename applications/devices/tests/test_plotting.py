@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from consilium.applications.devices.cli.patients import app
 from consilium.applications.devices.model.measurements import SYSTOLIC
-from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.tests.home import HOUR_MS, MINUTE_MS, bind, clock, reading
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
@@ -64,7 +64,7 @@ def test_what_cannot_be_drawn_says_why(
 
 async def ward(care: MemoryNetwork, file: Path) -> None:
     """Petra's pressure each hour of a morning, one missing, one late, by a clock that is an hour ahead."""
-    async with Book(file) as book:
+    async with DeviceDatabase(file) as book:
         await book.owner(care.north.identity)
         await bind(book, care.petra.identity)
         await book.take([clock(START_MS + HOUR_MS, START_MS)], START_MS)

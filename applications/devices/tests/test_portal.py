@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC
 from consilium.applications.devices.model.readings import Value
-from consilium.applications.devices.store.days import Gap, Kept, Mark
+from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, reading
 from consilium.applications.devices.workflows import daily_record
 from consilium.applications.devices.workflows.daily_record import Content
@@ -32,19 +32,21 @@ BERLIN = ZoneInfo("Europe/Berlin")
 NAMES = {1: ("urn:serial|D1",), 2: ("urn:serial|D2",)}
 
 
-def glucose(number: int) -> Kept:
+def glucose(number: int) -> StoredReading:
     taken_ms = MIDNIGHT_MS + number * 5 * MINUTE_MS
     value = 130 + 70 * (1 if 90 < number < 130 else 0) - abs(number % 60 - 30)
-    mark = Mark.LATE if 200 < number < 212 else Mark(0)
+    mark = ReadingFlag.LATE if 200 < number < 212 else ReadingFlag(0)
     came = reading(number, taken_ms, value, device="urn:serial|D1", arrived_ms=taken_ms + 2 * HOUR_MS)
-    return Kept(1, 1, number, taken_ms, mark, 0, 1, came)
+    return StoredReading(1, 1, number, taken_ms, mark, 0, 1, came)
 
 
-def pressure(number: int, hour: int, high: int, low: int) -> Kept:
+def pressure(number: int, hour: int, high: int, low: int) -> StoredReading:
     taken_ms = MIDNIGHT_MS + hour * HOUR_MS
     came = reading(number, taken_ms, high, device="urn:serial|D2", kind=SYSTOLIC)
     lower = Value(kind=DIASTOLIC.names("mm[Hg]"), number=Decimal(low), unit="mm[Hg]")
-    return Kept(2, 1, number, taken_ms, Mark(0), 0, 1, replace(came, values=(*came.values, lower)))
+    return StoredReading(
+        2, 1, number, taken_ms, ReadingFlag(0), 0, 1, replace(came, values=(*came.values, lower))
+    )
 
 
 async def test_a_patient_sees_a_day(consilium_cluster: Any, visitor: Visitor) -> None:

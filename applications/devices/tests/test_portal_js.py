@@ -13,7 +13,7 @@ import pytest
 
 from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC
 from consilium.applications.devices.model.readings import Value
-from consilium.applications.devices.store.days import Gap, Kept, Mark
+from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
 from consilium.applications.devices.workflows import daily_record
 from consilium.applications.devices.workflows.daily_record import Content
@@ -27,11 +27,14 @@ from tests.web.conftest import (
 BERLIN = ZoneInfo("Europe/Berlin")
 MIDNIGHT_MS = 1_774_738_800_000  # 2026-03-29, when clocks go forward at two
 NAMES = {1: ("urn:serial|D1",)}
+NO_FLAGS = ReadingFlag(0)
 
 
-def kept(number: int, minutes: int, value: object, mark: Mark = Mark(0), **more: Any) -> Kept:  # noqa: B008
+def kept(
+    number: int, minutes: int, value: object, mark: ReadingFlag = NO_FLAGS, **more: Any
+) -> StoredReading:
     taken_ms = MIDNIGHT_MS + minutes * MINUTE_MS
-    return Kept(
+    return StoredReading(
         1, 1, number, taken_ms, mark, 0, 1, reading(number, taken_ms, value, device="urn:serial|D1", **more)
     )
 
@@ -40,7 +43,7 @@ def kept(number: int, minutes: int, value: object, mark: Mark = Mark(0), **more:
 def day_of(run_node: Callable[..., str], web_packages: None) -> Callable[..., Any]:
     script = str(Path(__file__).with_name("portal.mjs"))
 
-    def read(*day: Kept, gaps: tuple[Gap, ...] = (), browser: str = "Europe/Berlin") -> Any:
+    def read(*day: StoredReading, gaps: tuple[Gap, ...] = (), browser: str = "Europe/Berlin") -> Any:
         content = Content(date(2026, 3, 29), MIDNIGHT_MS, MIDNIGHT_MS + DAY_MS, day, gaps, (), NAMES)
         raw = daily_record.record(content, some("petra"), some("north"), BERLIN, MIDNIGHT_MS + DAY_MS)
         return json.loads(run_node(script, browser, given=raw.decode()))
@@ -65,7 +68,7 @@ def test_a_sensor_s_day_with_a_gap_on_the_day_when_clocks_change(day_of: Callabl
 
 
 def test_pressures_are_drawn_together_and_what_came_late_is_marked(day_of: Callable[..., Any]) -> None:
-    def pressure(number: int, high: int, low: int, mark: Mark) -> Kept:
+    def pressure(number: int, high: int, low: int, mark: ReadingFlag) -> StoredReading:
         one = kept(number, 60 * number, high, mark, kind=SYSTOLIC)
         lower = Value(kind=DIASTOLIC.names("mm[Hg]"), number=low, unit="mm[Hg]")  # type: ignore[arg-type]
         return one._replace(
@@ -79,7 +82,7 @@ def test_pressures_are_drawn_together_and_what_came_late_is_marked(day_of: Calla
             )
         )
 
-    found = day_of(pressure(1, 141, 90, Mark(0)), pressure(9, 130, 82, Mark.LATE))
+    found = day_of(pressure(1, 141, 90, ReadingFlag(0)), pressure(9, 130, 82, ReadingFlag.LATE))
     (one,) = found["measured"]
     assert [[point["value"] for point in series["points"]] for series in one["series"]] == [
         [141, 130],
@@ -89,5 +92,5 @@ def test_pressures_are_drawn_together_and_what_came_late_is_marked(day_of: Calla
 
 
 def test_what_contradicts_is_not_drawn(day_of: Callable[..., Any]) -> None:
-    found = day_of(kept(1, 60, 95), kept(1, 60, 300, Mark.CONTRADICTS), kept(2, 65, 96))
+    found = day_of(kept(1, 60, 95), kept(1, 60, 300, ReadingFlag.CONTRADICTS), kept(2, 65, 96))
     assert [point["value"] for point in found["measured"][0]["series"][0]["points"]] == [95, 96]

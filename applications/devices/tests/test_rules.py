@@ -7,16 +7,16 @@ from decimal import Decimal
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.devices.model.alert_rules import Limit, Silence, read_rules
+from consilium.applications.devices.model.alert_rules import MissingDataRule, ThresholdRule, read_rules
 from consilium.applications.devices.model.measurements import GLUCOSE, OXYGEN, SYSTOLIC
 from consilium.applications.devices.model.readings import Reading
 from consilium.applications.devices.tests.home import HOUR_MS, reading
 from consilium.ledger.errors import Refused
 
 
-def rule(text: str) -> Limit:
+def rule(text: str) -> ThresholdRule:
     (found,) = read_rules([text])
-    assert isinstance(found, Limit)
+    assert isinstance(found, ThresholdRule)
     return found
 
 
@@ -30,11 +30,11 @@ def test_a_sentence_is_a_rule() -> None:
 def test_one_sentence_may_have_two_rules() -> None:
     found = read_rules(["systolic above 180 mmHg or diastolic above 120", "no reading for 24 hours"])
     assert len(found) == 3
-    assert found[2] == Silence("no reading for 24 hours", None, 24 * HOUR_MS)
+    assert found[2] == MissingDataRule("no reading for 24 hours", None, 24 * HOUR_MS)
     (silence,) = read_rules(["no blood glucose for two days"])
-    assert silence == Silence("no blood glucose for two days", GLUCOSE, 48 * HOUR_MS)
+    assert silence == MissingDataRule("no blood glucose for two days", GLUCOSE, 48 * HOUR_MS)
     (silence,) = read_rules(["no blood pressure for 2 days"])
-    assert silence == Silence("no blood pressure for 2 days", SYSTOLIC, 48 * HOUR_MS)
+    assert silence == MissingDataRule("no blood pressure for 2 days", SYSTOLIC, 48 * HOUR_MS)
 
 
 def test_a_rule_compares_in_its_own_unit() -> None:

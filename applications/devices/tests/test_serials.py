@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.applications.devices.model.serial_numbers import ends_so, is_same
+from consilium.applications.devices.model.serial_numbers import is_same, matches_suffix
 
 
 @pytest.mark.parametrize(
@@ -23,6 +23,6 @@ def test_other_numbers_are_other_devices() -> None:
 
 def test_whole_words_at_the_end_are_enough() -> None:
     for typed in ("0812", "sn-0812", "Cuff SN 0812"):
-        assert ends_so("acme-cuff-SN-0812", typed)
+        assert matches_suffix("acme-cuff-SN-0812", typed)
     for typed in ("812", "2", "%", ""):
-        assert not ends_so("acme-cuff-SN-0812", typed)
+        assert not matches_suffix("acme-cuff-SN-0812", typed)

@@ -14,7 +14,7 @@ from hypothesis import given, strategies as st
 
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.billing_codes import payable, payable_days
-from consilium.applications.devices.model.measurements import Kind
+from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.pulse import pulse_of
 from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.series import (
@@ -44,7 +44,9 @@ def reading(
     return Reading(**{"device": (), "taken_ms": NOON_MS + after_ms, "values": (value,)} | said)
 
 
-def series(times_ms: Iterable[int], numbers: Iterable[float], kind: Kind = measurements.SYSTOLIC) -> Series:
+def series(
+    times_ms: Iterable[int], numbers: Iterable[float], kind: MeasurementType = measurements.SYSTOLIC
+) -> Series:
     return Series(kind, kind.scale.usual, list(times_ms), [Decimal(f"{one:.3f}") for one in numbers])
 
 

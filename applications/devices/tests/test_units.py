@@ -35,7 +35,7 @@ def test_a_number_in_another_unit_is_what_guidelines_say(
 
 @given(st.sampled_from(KINDS), st.decimals(0, 1000, places=3), st.data())
 def test_there_and_back_nothing_is_lost(
-    kind: measurements.Kind, number: Decimal, data: st.DataObject
+    kind: measurements.MeasurementType, number: Decimal, data: st.DataObject
 ) -> None:
     one, other = (data.draw(st.sampled_from(list(kind.scale.units))) for _ in range(2))
     there = kind.scale.exactly(number, one, other)

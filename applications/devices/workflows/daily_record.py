@@ -18,13 +18,13 @@ import msgspec
 
 from consilium.applications.devices.formats.fhir_export import write_observation
 from consilium.applications.devices.model import measurements, series
-from consilium.applications.devices.model.acceptance import run_told
+from consilium.applications.devices.model.acceptance import device_run_number
 from consilium.applications.devices.model.measurements import kind_of
 from consilium.applications.devices.model.readings import Names, Reading
 from consilium.applications.devices.model.timestamps import written
 from consilium.applications.devices.model.units import shown
-from consilium.applications.devices.store.alerts import Look
-from consilium.applications.devices.store.days import Gap, Kept, Mark
+from consilium.applications.devices.store.alerts import StoredAlert
+from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 from consilium.client import HeaderFields
 from consilium.formats import encode_document as encoded
 
@@ -42,9 +42,9 @@ class Content(NamedTuple):
     day: date
     since_ms: int
     until_ms: int
-    kept: Sequence[Kept]
+    kept: Sequence[StoredReading]
     gaps: Sequence[Gap]
-    looks: Sequence[Look]
+    looks: Sequence[StoredAlert]
     names: dict[int, Names]
 
 
@@ -68,7 +68,7 @@ def record(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: i
 
 def told(content: Content, zone: Any) -> Iterator[str]:
     """Yield the sentences of the day's narrative summary."""
-    counted = [one.reading for one in content.kept if Mark.CONTRADICTS not in one.marks]
+    counted = [one.reading for one in content.kept if ReadingFlag.CONTRADICTS not in one.marks]
     for kind in measurements.KINDS:
         found = series.series_of(counted, kind)
         if found.numbers:
@@ -84,12 +84,12 @@ def told(content: Content, zone: Any) -> Iterator[str]:
             f"{_clock(gap.since_ms, zone)} and {_clock(gap.until_ms, zone)} ({_numbers(gap)})"
         )
     marks = Counter(mark for one in content.kept for mark in one.marks)
-    if marks[Mark.LATE]:
-        yield f"Late by more than an hour: {_many(marks[Mark.LATE], 'reading')}"
-    if marks[Mark.UNTIMED]:
-        yield f"Without a clock: {_many(marks[Mark.UNTIMED], 'reading')}, shown at the time of arrival"
-    if marks[Mark.CONTRADICTS]:
-        again = _many(marks[Mark.CONTRADICTS], "reading")
+    if marks[ReadingFlag.LATE]:
+        yield f"Late by more than an hour: {_many(marks[ReadingFlag.LATE], 'reading')}"
+    if marks[ReadingFlag.UNTIMED]:
+        yield f"Without a clock: {_many(marks[ReadingFlag.UNTIMED], 'reading')}, shown at the time of arrival"
+    if marks[ReadingFlag.CONTRADICTS]:
+        again = _many(marks[ReadingFlag.CONTRADICTS], "reading")
         yield f"Contradicting: {again} came again with another value; the first one counts"
     moved: dict[int, set[int]] = defaultdict(set)
     for one in content.kept:
@@ -100,10 +100,10 @@ def told(content: Content, zone: Any) -> Iterator[str]:
         if told:
             yield f"Clock of {_called(content.names[device])}: corrected by {told}"
     for look in content.looks:
-        yield look_told(look, zone)
+        yield describe_alert(look, zone)
 
 
-def look_told(look: Look, zone: Any) -> str:
+def describe_alert(look: StoredAlert, zone: Any) -> str:
     """Describe an alert and its outcome in one sentence."""
     since = "" if look.flagged_ms is None else f" since {_clock(look.flagged_ms, zone)}"
     note = f". {look.note}" if look.note else ""
@@ -119,7 +119,7 @@ def look_told(look: Look, zone: Any) -> str:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _observations(kept: Sequence[Kept], zone: Any) -> Iterator[bytes]:
+def _observations(kept: Sequence[StoredReading], zone: Any) -> Iterator[bytes]:
     """Yield an Observation for each reading, combining evenly spaced readings into SampledData."""
     for row in sorted(_rows(kept), key=lambda row: row[0].moment_ms):
         first = write_observation(_as_recorded(row[0]), zone)
@@ -143,9 +143,9 @@ def _observations(kept: Sequence[Kept], zone: Any) -> Iterator[bytes]:
         yield encoded(said)
 
 
-def _rows(kept: Sequence[Kept]) -> Iterator[list[Kept]]:
+def _rows(kept: Sequence[StoredReading]) -> Iterator[list[StoredReading]]:
     """Group consecutive, evenly spaced readings of one device and type. Every other reading is its own group."""
-    rows: dict[Any, list[Kept]] = {}
+    rows: dict[Any, list[StoredReading]] = {}
     for one in kept:
         value = one.reading.values[0] if len(one.reading.values) == 1 else None
         if value is None or value.number is None or value.bound or not _is_plain(one):
@@ -160,13 +160,13 @@ def _rows(kept: Sequence[Kept]) -> Iterator[list[Kept]]:
     yield from rows.values()
 
 
-def _continues(row: Sequence[Kept], one: Kept) -> bool:
+def _continues(row: Sequence[StoredReading], one: StoredReading) -> bool:
     step_ms = one.moment_ms - row[-1].moment_ms
     is_next = one.number == row[-1].number + 1 and step_ms > 0
     return is_next and (len(row) == 1 or step_ms == row[1].moment_ms - row[0].moment_ms)
 
 
-def _is_plain(one: Kept) -> bool:
+def _is_plain(one: StoredReading) -> bool:
     """Return whether a reading is final, numbered, instantaneous and unflagged, so that it can become a sample."""
     reading = one.reading
     return (
@@ -177,21 +177,21 @@ def _is_plain(one: Kept) -> bool:
     )
 
 
-def _as_recorded(one: Kept) -> Reading:
+def _as_recorded(one: StoredReading) -> Reading:
     """Return a reading with its corrected time. The arrival time is kept only for late or untimed readings."""
     reading = one.reading
-    is_odd = one.marks & (Mark.LATE | Mark.UNTIMED)
+    is_odd = one.marks & (ReadingFlag.LATE | ReadingFlag.UNTIMED)
     until_ms = None if reading.until_ms is None else reading.until_ms + one.moved_ms
     return msgspec.structs.replace(
         reading,
         device=tuple(name if "|" in name else f"{DEVICES}|{name}" for name in reading.device),
-        run=max(0, run_told(one.run)),
+        run=max(0, device_run_number(one.run)),
         gateway=(),
         person=(),
-        taken_ms=None if Mark.UNTIMED in one.marks else one.moment_ms,
+        taken_ms=None if ReadingFlag.UNTIMED in one.marks else one.moment_ms,
         until_ms=until_ms,
         arrived_ms=reading.arrived_ms if is_odd else None,
-        status="registered" if Mark.CONTRADICTS in one.marks else reading.status,
+        status="registered" if ReadingFlag.CONTRADICTS in one.marks else reading.status,
         names=reading.names if reading.number is None else (),
     )
 

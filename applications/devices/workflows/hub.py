@@ -22,7 +22,7 @@ from consilium.applications.devices.errors import CLOCK_BEHIND
 from consilium.applications.devices.model.acceptance import Outcome
 from consilium.applications.devices.model.readings import ClockNote, Reading
 from consilium.applications.devices.store import alerts, minutes
-from consilium.applications.devices.store.database import Book, Owner
+from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.store.pruning import KEPT_MS, prune
 from consilium.applications.devices.workflows.recording import Recorded, all_of, record_due
 from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session
@@ -35,7 +35,7 @@ CLOCK_MS_MAX: Final = 5 * MINUTE_MS
 """How far the gateway's clock may lag behind the network's."""
 
 
-class Done(NamedTuple):
+class TickResult(NamedTuple):
     """The result of one tick: the number of roots anchored, the number of alerts raised and the days recorded."""
 
     anchored: int
@@ -53,7 +53,7 @@ class Gateway:
     def __init__(
         self,
         session: Session,
-        book: Book,
+        book: DeviceDatabase,
         owner: Owner,
         recorder: Session | None = None,
         *,
@@ -104,7 +104,7 @@ class Gateway:
         """Durably store received readings and clock comparisons, and return their outcomes."""
         return await self._book.take(came, self._session.clock_ms)
 
-    async def tick(self, *, is_last: bool = False) -> Done:
+    async def tick(self, *, is_last: bool = False) -> TickResult:
         """Raise alerts, anchor completed minutes, write due daily records and prune old data.
 
         With `is_last`, the current minute is anchored too. Raises Refused if the network is unreachable or a clock
@@ -119,15 +119,15 @@ class Gateway:
                 recorded = await record_due(self._recorder, self._book, self._owner, now_ms)
             self._turn += 1
             await self._book.change(partial(prune, now_ms=now_ms, kept_ms=self._kept_ms, turn=self._turn))
-        return Done(anchored, flagged, recorded)
+        return TickResult(anchored, flagged, recorded)
 
     async def anchor(self, minute: int) -> int:
         """Anchor all minutes before `minute` and return the number of roots submitted."""
         gateway, secret = self._session.identity, self._owner.secret
         count = 0
-        await self._book.change(partial(minutes.set_right, minute=self.minute))
+        await self._book.change(partial(minutes.reset_future_minutes, minute=self.minute))
         while waiting := await self._book.change(
-            partial(minutes.seal, gateway=gateway, secret=secret, minute=minute)
+            partial(minutes.pending_batches, gateway=gateway, secret=secret, minute=minute)
         ):
             for one in waiting:
                 await client.anchor(self._session, one.body)
@@ -144,14 +144,14 @@ class Gateway:
         if self.minute >= self._asked_at + SILENCE_MINUTES:
             now_ms = await self.time_ms()
             self._asked_at = now_ms // MINUTE_MS
-            await self._book.change(lambda file: alerts.hold_against_silence(file, now_ms))
+            await self._book.change(lambda file: alerts.check_missing_data(file, now_ms))
         due = [one for one in await self._book.ask(alerts.waiting) if one.state == "due"]
         plans = {one.name: one.id for one in await self._book.ask(alerts.plans)} if due else {}
         for ended in {one.plan for one in due} - plans.keys():
             await self._book.change(partial(alerts.drop_plan, name=ended), of_devices=True)
         return sum(await all_of(self._flag(one, plans[one.plan]) for one in due if one.plan in plans))
 
-    async def _flag(self, look: alerts.Look, plan: bytes) -> bool:
+    async def _flag(self, look: alerts.StoredAlert, plan: bytes) -> bool:
         """Submit one alert and return whether it is now on the ledger."""
         try:
             await client.flag(self._session, look.id, plan)
@@ -162,7 +162,7 @@ class Gateway:
                 raise
             (known,) = await client.looks(self._session, [look.id])
             if known is None or known.institution != self._owner.who:  # otherwise an earlier run submitted it
-                await self._book.change(partial(alerts.draw_anew, look=look.id))
+                await self._book.change(partial(alerts.regenerate_id, look=look.id))
                 return False
         (known,) = await client.looks(self._session, [look.id])
         flagged_ms = self._session.clock_ms if known is None else known.flagged_ms
@@ -170,7 +170,7 @@ class Gateway:
         return True
 
 
-async def follow(session: Session, book: Book) -> list[alerts.Look]:
+async def sync_alerts(session: Session, book: DeviceDatabase) -> list[alerts.StoredAlert]:
     """Update the local alerts with acknowledgements and closures from the ledger, and return the open ones."""
     known = [one for one in await book.ask(alerts.waiting) if one.state != "due"]
     found = await client.looks(session, [one.id for one in known])
@@ -181,7 +181,7 @@ async def follow(session: Session, book: Book) -> list[alerts.Look]:
     return await book.ask(alerts.waiting)
 
 
-async def asked_by_others(session: Session, book: Book, owner: Owner) -> dict[bytes, contract.Look]:
+async def external_alerts(session: Session, book: DeviceDatabase, owner: Owner) -> dict[bytes, contract.Look]:
     """Return the open alerts that other institutions have assigned to this institution or to the signer.
 
     Only the institution that raised an alert knows the patient.
@@ -190,12 +190,14 @@ async def asked_by_others(session: Session, book: Book, owner: Owner) -> dict[by
         seen = await book.ask(partial(alerts.cursor_of, subject=who))
         named, cursor = await client.asked(session, who, Cursor.parse(seen) if seen else BEFORE_ALL)
         if named:
-            await book.change(partial(alerts.keep_asked, subject=who, named=named, cursor=str(cursor)))
+            await book.change(
+                partial(alerts.store_external_alerts, subject=who, named=named, cursor=str(cursor))
+            )
     named = await book.ask(alerts.asked)
     found = await client.looks(session, named)
     closed = [one for one, look in zip(named, found, strict=True) if look is None]
     if closed:
-        await book.change(partial(alerts.drop_asked, named=closed))
+        await book.change(partial(alerts.drop_external_alerts, named=closed))
     return {one: look for one, look in zip(named, found, strict=True) if look is not None}
 
 
@@ -206,6 +208,6 @@ def _keep(file: Connection, look: bytes, told: contract.Look | contract.Looked, 
         alerts.closed(file, look, now_ms)
 
 
-def is_away(refusal: Refused) -> bool:
+def is_network_outage(refusal: Refused) -> bool:
     """Return whether an error means only that the network is unreachable."""
     return refusal.code.partition(".")[0] in ("mempool", "rpc") or refusal.code == "transaction.expired"

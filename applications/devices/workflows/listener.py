@@ -20,7 +20,7 @@ import msgspec
 from consilium.appkit import error_value
 from consilium.applications.devices.errors import BAD_LINE
 from consilium.applications.devices.formats import readers
-from consilium.applications.devices.formats.hub_messages import LINE_BYTES_MAX, is_of_a_device, read_line
+from consilium.applications.devices.formats.hub_messages import LINE_BYTES_MAX, is_device_line, read_line
 from consilium.applications.devices.model.acceptance import Outcome, Verdict
 from consilium.applications.devices.model.entries import require_readable
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
@@ -97,7 +97,7 @@ async def take_file(gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, t
         return []
     if not _is_line(lines[0], zone):
         found = readers.read(raw, zone, device=device)
-        came: list[Reading | ClockNote] = [*found.clocks, *_told_apart(found.readings)]
+        came: list[Reading | ClockNote] = [*found.clocks, *_identified_by_time(found.readings)]
         if any(not one.device for one in came):
             if not device:
                 raise Refused("cli.bad_value", "the file does not name its device: add --device")
@@ -121,11 +121,11 @@ async def take_input(gateway: Gateway, stream: BinaryIO, zone: tzinfo, tally: Ta
         *lines, rest = (rest + chunk).split(b"\n")
         if len(rest) > LINE_BYTES_MAX:
             raise BAD_LINE(f"a line has more than {LINE_BYTES_MAX} bytes")
-        await _tell(gateway, lines, zone, tally)
-    await _tell(gateway, [rest], zone, tally)
+        await _take_and_report(gateway, lines, zone, tally)
+    await _take_and_report(gateway, [rest], zone, tally)
 
 
-async def _tell(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally) -> None:
+async def _take_and_report(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally) -> None:
     for one in await take_lines(gateway, [line for line in lines if line.strip()], zone, tally):
         if "error" in one:
             print(one["error"]["detail"], file=sys.stderr, flush=True)
@@ -182,11 +182,11 @@ def _is_line(line: bytes, zone: tzinfo) -> bool:
     try:
         read_line(line, zone, 0)
     except Refused as refusal:
-        return refusal.code != BAD_LINE.code or is_of_a_device(line)
+        return refusal.code != BAD_LINE.code or is_device_line(line)
     return True
 
 
-def _told_apart(readings: Sequence[Reading]) -> Sequence[Reading]:
+def _identified_by_time(readings: Sequence[Reading]) -> Sequence[Reading]:
     """Identify a table's readings by their time and occurrence instead of by row number.
 
     Row numbers differ between exports, so they cannot be used to detect duplicates.

@@ -13,7 +13,7 @@ from consilium.applications.devices.errors import NOT_A_PROOF, NOT_KEPT, NOT_PRO
 from consilium.applications.devices.model import entries
 from consilium.applications.devices.model.entries import Entry, Shown
 from consilium.applications.devices.store import minutes
-from consilium.applications.devices.store.database import Book, Owner
+from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.client import Session
 from consilium.formats import as_utf8
 from consilium.ledger.api import Genesis, Refused, codec, decode_receipt, merkle, verify_receipt
@@ -35,7 +35,7 @@ class Proof(codec.Wire, frozen=True):
     receipt: bytes
 
 
-class Proved(NamedTuple):
+class VerifiedEntry(NamedTuple):
     """A verified entry, its gateway and minute range, and the block time by which it was anchored."""
 
     entry: Entry
@@ -45,7 +45,7 @@ class Proved(NamedTuple):
     fixed_ms: int
 
 
-async def prove(session: Session, book: Book, owner: Owner, entry: int) -> bytes:
+async def prove(session: Session, book: DeviceDatabase, owner: Owner, entry: int) -> bytes:
     """Build a proof for a log entry number. Raises `devices.not_kept` if it is not anchored or was pruned."""
     gateway, sealed, shown = await book.ask(lambda file: minutes.show(file, owner.secret, entry))
     receipt = await session.rpc.state_receipt(contract.GATEWAYS.key(gateway))
@@ -59,7 +59,7 @@ async def prove(session: Session, book: Book, owner: Owner, entry: int) -> bytes
     )
 
 
-def verify(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Proved:
+def verify(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> VerifiedEntry:
     """Verify a proof against the genesis document. `trusted` is as for `verify_receipt`.
 
     Raises:
@@ -73,10 +73,10 @@ def verify(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Proved
     )
     if not is_there:
         raise NOT_PROVED("the gateway never anchored such minutes")
-    if not entries.hangs_under(proof.shown, proof.root):
+    if not entries.is_included_in(proof.shown, proof.root):
         raise NOT_PROVED("the entry is not included in the anchored minutes")
     entry = entries.read_entry(proof.shown.entry)
-    return Proved(entry, proof.gateway, proof.first, proof.last, time_ms)
+    return VerifiedEntry(entry, proof.gateway, proof.first, proof.last, time_ms)
 
 
 def _read(raw: bytes) -> Proof:

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from consilium.applications.devices.store import alerts, assignments
-from consilium.applications.devices.store.database import Book, Owner
+from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.store.days import Day, Days, gaps, readings
 from consilium.applications.devices.workflows import daily_record
 from consilium.client import (
@@ -30,11 +30,11 @@ from consilium.client import (
 )
 from consilium.ledger.api import TRANSACTION_BYTES_MAX, Refused, codec
 
-AT_ONCE: Final = 32
+CONCURRENT_DAYS: Final = 32
 """The number of days that are recorded concurrently."""
-AGAIN_MS: Final = 6 * 60 * 60 * 1000
+RETRY_DELAY_MS: Final = 6 * 60 * 60 * 1000
 """The delay before retrying a day that the ledger rejected."""
-AWAY: Final = frozenset({"custodian", "mempool", "rpc", "transaction", "vault"})
+OUTAGE_PREFIXES: Final = frozenset({"custodian", "mempool", "rpc", "transaction", "vault"})
 """Prefixes of error codes that indicate a problem with the network rather than with one day's record."""
 GOING_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
 
@@ -62,7 +62,7 @@ class Recorded(NamedTuple):
     refusal: Refused | None = None
 
 
-async def record_due(session: Session, book: Book, owner: Owner, now_ms: int) -> list[Recorded]:
+async def record_due(session: Session, book: DeviceDatabase, owner: Owner, now_ms: int) -> list[Recorded]:
     """Record all days that are due. Call it under `Book.alone`, with a session that may write for the institution.
 
     Raises Refused if the network is unreachable. Nothing is lost, and the next call resumes.
@@ -98,14 +98,14 @@ async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
     return [one.result() for one in tasks]
 
 
-async def _record(session: Session, book: Book, owner: Owner, day: Day, now_ms: int) -> Recorded:
+async def _record(session: Session, book: DeviceDatabase, owner: Owner, day: Day, now_ms: int) -> Recorded:
     going, patient, version = await book.change(lambda file: _begin(file, day))
     content = await book.ask(lambda file: content_of(file, day))
     zone = Days(owner.zone).zone
     raw = await asyncio.to_thread(daily_record.record, content, patient, owner.who, zone, now_ms)
 
     payload = Payload(raw, daily_record.header(content), (day.sensitivity,), going.record)
-    outbox = Outbox[Going](session, _DayOutbox(book, day, now_ms + AGAIN_MS))
+    outbox = Outbox[Going](session, _DayOutbox(book, day, now_ms + RETRY_DELAY_MS))
     try:
         await outbox.run(
             lambda keep: import_records(session, patient, [payload], keep_last=keep, unsorted=True),
@@ -114,12 +114,12 @@ async def _record(session: Session, book: Book, owner: Owner, day: Day, now_ms: 
     except Refused as refusal:
         if outbox.pending is not None or _is_outage(refusal):
             raise
-        await book.change(lambda file: _put_off(file, day, now_ms + AGAIN_MS))
+        await book.change(lambda file: _put_off(file, day, now_ms + RETRY_DELAY_MS))
         return Recorded(patient, content.day, None, version, refusal)
     return await _complete(session, book, outbox, day, going)
 
 
-async def _resume(session: Session, book: Book, now_ms: int) -> list[Recorded]:
+async def _resume(session: Session, book: DeviceDatabase, now_ms: int) -> list[Recorded]:
     """Resume the days that an earlier run left pending, and return those whose correction was rejected."""
     found = []
     for day, going in await book.ask(_going):
@@ -131,7 +131,9 @@ async def _resume(session: Session, book: Book, now_ms: int) -> list[Recorded]:
     return [one for one in found if one.refusal is not None]
 
 
-async def _complete(session: Session, book: Book, outbox: Outbox[Going], day: Day, going: Going) -> Recorded:
+async def _complete(
+    session: Session, book: DeviceDatabase, outbox: Outbox[Going], day: Day, going: Going
+) -> Recorded:
     """Replace the previous version with the committed record. The day counts as recorded even if that is rejected."""
     rejection = None
     try:
@@ -147,13 +149,13 @@ async def _complete(session: Session, book: Book, outbox: Outbox[Going], day: Da
 
 
 def _is_outage(refusal: Refused) -> bool:
-    return not isinstance(refusal, RefusedByLedger) and refusal.code.partition(".")[0] in AWAY
+    return not isinstance(refusal, RefusedByLedger) and refusal.code.partition(".")[0] in OUTAGE_PREFIXES
 
 
 class _DayOutbox(NamedTuple):
     """The outbox store of one day. If its transaction has no effect, the day is due again at `retry_ms`."""
 
-    book: Book
+    book: DeviceDatabase
     day: Day
     retry_ms: int
 
@@ -175,7 +177,7 @@ def content_of(file: sqlite3.Connection, day: Day) -> daily_record.Content:
     days = Days.of(file)
     since_ms, until_ms = days.bounds(day.number)
     kept = readings(file, day.person, since_ms, until_ms, day.sensitivity)
-    own = alerts.looks_of(file, day.person, since_ms, until_ms, day.sensitivity)
+    own = alerts.alerts_of(file, day.person, since_ms, until_ms, day.sensitivity)
     names = {one.device: assignments.names_of(file, one.device) for one in kept}
     return daily_record.Content(
         date.fromordinal(day.number), since_ms, until_ms, kept, gaps(file, kept), own, names
@@ -184,7 +186,7 @@ def content_of(file: sqlite3.Connection, day: Day) -> daily_record.Content:
 
 def _due(file: sqlite3.Connection, now_ms: int) -> Sequence[Day]:
     asked = "SELECT person, day, sensitivity FROM days WHERE due_ms <= ? AND going IS NULL ORDER BY due_ms LIMIT ?"
-    return [Day._make(row) for row in file.execute(asked, (now_ms, AT_ONCE))]
+    return [Day._make(row) for row in file.execute(asked, (now_ms, CONCURRENT_DAYS))]
 
 
 def _going(file: sqlite3.Connection) -> list[tuple[Day, Going]]:

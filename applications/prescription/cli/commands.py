@@ -25,7 +25,7 @@ from consilium.appkit import (
 )
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import printout
-from consilium.applications.prescription.client import Found
+from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import display, fhir, orders, typed_orders
 from consilium.applications.prescription.model import permits
 from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX, Permit
@@ -38,15 +38,15 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     asked_slip,
     counter,
     desk,
-    naming_who,
     onlooker,
+    with_error_origin,
 )
 from consilium.client import SECRET_MODE, Session, Wallet, free_path, read_given, write_new
 from consilium.ledger.api import Refused
 
 app = group()
 
-Asked = Annotated[str, Made(asked_slip)]
+SlipArgument = Annotated[str, Made(asked_slip)]
 AmountOption = Annotated[
     typed_orders.Amount | None,
     option(
@@ -132,7 +132,7 @@ def _prescribed(
 
 async def _issue(
     session: Session, doctor: Wallet, one: orders.Ordered, before: View | None, keep: Keep
-) -> Found:
+) -> SlipStatus:
     return await client.issue(session, doctor, one.prescription, one.limits, replaces=before, keep=keep)
 
 
@@ -187,7 +187,7 @@ async def issue(
     here = counter(session, chosen, report, slips)
     before = None if replaces is None else here.folder.find(replaces)
     skipped: list[fhir.Order] = []
-    with naming_who(report):
+    with with_error_origin(report):
         wanted = await orders.ordered(session, prescribed, doctor.label, until, country, skipped.append)
     if before is not None and len(wanted) > 1:
         raise Refused(
@@ -196,13 +196,13 @@ async def issue(
         )
     if wanted[0].source:
         report.note(f"Rules: {wanted[0].source}")
-    issued: list[printout.Issued] = []
+    issued: list[printout.IssuedSlip] = []
     for one in wanted:
-        with naming_who(report, printout.answer(issued, skipped)):
+        with with_error_origin(report, printout.answer(issued, skipped)):
             found = await here.issue(partial(_issue, session, doctor, one, before))
         seen = await here.seen(found)
         directions = display.directions_of(one.prescription)
-        issued.append(printout.Issued(found.slip, seen, here.folder.keep(found.slip, seen), directions))
+        issued.append(printout.IssuedSlip(found.slip, seen, here.folder.keep(found.slip, seen), directions))
     if print_to is not None:
         printout.write(print_to, issued, doctor.label)
     return printout.answer(issued, skipped)
@@ -210,7 +210,9 @@ async def issue(
 
 @app.command("hold", epilog=example("consilium prescription hold --node demo/node-0 --slip K7QM"))
 @signed(by=desk)
-async def hold(session: Session, chosen: Node, report: Report, slip: Asked, *, slips: Slips = None) -> Answer:
+async def hold(
+    session: Session, chosen: Node, report: Report, slip: SlipArgument, *, slips: Slips = None
+) -> Answer:
     """Put a prescription that your institution issued on hold. It cannot be dispensed until you resume it."""
     here = counter(session, chosen, report, slips)
     return await here.act(slip, lambda found, keep: client.hold(session, found))
@@ -219,7 +221,7 @@ async def hold(session: Session, chosen: Node, report: Report, slip: Asked, *, s
 @app.command("resume", epilog=example("consilium prescription resume --node demo/node-0 --slip K7QM"))
 @signed(by=desk)
 async def resume(
-    session: Session, chosen: Node, report: Report, slip: Asked, *, slips: Slips = None
+    session: Session, chosen: Node, report: Report, slip: SlipArgument, *, slips: Slips = None
 ) -> Answer:
     """Resume a prescription that your institution put on hold."""
     here = counter(session, chosen, report, slips)
@@ -238,7 +240,7 @@ async def cancel(
     session: Session,
     chosen: Node,
     report: Report,
-    slip: Asked,
+    slip: SlipArgument,
     for_patient: Annotated[
         bool,
         option(
@@ -269,11 +271,11 @@ def _given(
             "A FHIR MedicationDispense (JSON or XML) that describes what is dispensed.",
         ),
     ] = None,
-) -> dispensing.Given:
-    return dispensing.Given(amount, dispense_file)
+) -> dispensing.DispenseInput:
+    return dispensing.DispenseInput(amount, dispense_file)
 
 
-GivenOptions = Annotated[dispensing.Given, Made(_given)]
+GivenOptions = Annotated[dispensing.DispenseInput, Made(_given)]
 
 
 def _claimable(
@@ -327,7 +329,7 @@ async def fill(
     session: Session,
     chosen: Node,
     report: Report,
-    slip: Asked,
+    slip: SlipArgument,
     given: GivenOptions,
     packs: Annotated[
         list[str] | None,
@@ -359,7 +361,7 @@ async def report_(
     session: Session,
     chosen: Node,
     report: Report,
-    slip: Asked,
+    slip: SlipArgument,
     given: GivenOptions,
     *,
     slips: Slips = None,
@@ -372,7 +374,7 @@ async def report_(
 @app.command("release", epilog=example("consilium prescription release --node demo/node-1 --slip K7QM"))
 @signed(by=desk)
 async def release(
-    session: Session, chosen: Node, report: Report, slip: Asked, *, slips: Slips = None
+    session: Session, chosen: Node, report: Report, slip: SlipArgument, *, slips: Slips = None
 ) -> Answer:
     """Release a prescription that your pharmacy holds, so that another can dispense the rest.
 
@@ -392,7 +394,7 @@ async def transfer(
     chosen: Node,
     report: Report,
     to: PharmacyArgument,
-    slip: Asked,
+    slip: SlipArgument,
     *,
     slips: Slips = None,
 ) -> Answer:
@@ -409,7 +411,7 @@ async def reverse(
     session: Session,
     chosen: Node,
     report: Report,
-    slip: Asked,
+    slip: SlipArgument,
     *,
     slips: Slips = None,
 ) -> Answer:
@@ -426,7 +428,7 @@ async def supply(
     session: Session,
     chosen: Node,
     report: Report,
-    slip: Asked,
+    slip: SlipArgument,
     given: GivenOptions,
     at: Annotated[
         int | None,
@@ -463,7 +465,7 @@ async def show(
     session: Session,
     chosen: Node,
     report: Report,
-    slip: Asked,
+    slip: SlipArgument,
     keep: Annotated[bool, option("--keep", "Save the slip for the medication list.")] = False,
     fhir: Annotated[
         Path | None,
@@ -542,7 +544,7 @@ async def allow(
     chosen: Node,
     report: Report,
     pharmacy: PharmacyArgument,
-    slip: Asked,
+    slip: SlipArgument,
     until: options.Until,
     out: options.OutFile,
     *,
@@ -550,7 +552,7 @@ async def allow(
 ) -> Answer:
     """Write a permit that lets one pharmacy claim your prescription. The pharmacy cannot pass it on."""
     here = counter(session, chosen, report, slips)
-    with naming_who(report):
+    with with_error_origin(report):
         permit = await client.allow(session, require_whole(here.folder.find(slip)), pharmacy, until)
     write_new(out, permits.write(permit), SECRET_MODE)
     told = f"{out}: send it to {pharmacy.hex()}, which can claim the prescription until {when(until)}"

@@ -39,7 +39,7 @@ _SLIP: Final = """<section>
 </section>"""
 
 
-class Issued(NamedTuple):
+class IssuedSlip(NamedTuple):
     """A newly issued slip. `called` is its short name in the institution's folder."""
 
     slip: View
@@ -52,7 +52,7 @@ class Issued(NamedTuple):
         return {"code": self.slip.code, "link": self.slip.link(), **value(self.called, self.seen)}
 
 
-def answer(issued: Sequence[Issued], skipped: Sequence[Order] = ()) -> Answer:
+def answer(issued: Sequence[IssuedSlip], skipped: Sequence[Order] = ()) -> Answer:
     """Describe the slips that were issued, and the ended requests that were skipped, for a terminal and as JSON."""
     parts: list[RenderableType] = []
     for one in issued:
@@ -74,7 +74,7 @@ def answer(issued: Sequence[Issued], skipped: Sequence[Order] = ()) -> Answer:
     return Answer({"slips": [one.value() for one in issued], "skipped": ended}, Group(*parts))
 
 
-def write(path: Path, issued: Sequence[Issued], doctor: str) -> None:
+def write(path: Path, issued: Sequence[IssuedSlip], doctor: str) -> None:
     """Write the slips to a printable HTML page. Raises Refused `cli.unwritable`."""
     slips = "\n".join(
         _SLIP.format(

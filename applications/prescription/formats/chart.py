@@ -17,7 +17,7 @@ ENDED: Final = frozenset({"cancelled", "completed", "entered-in-error", "not-tak
 _KINDS: Final = ("MedicationRequest", "MedicationStatement")
 
 
-class Charted(NamedTuple):
+class ChartMedication(NamedTuple):
     """A medication entry from a chart."""
 
     request: str
@@ -27,7 +27,7 @@ class Charted(NamedTuple):
     status: str
 
 
-def medicines(path: Path) -> list[Charted]:
+def medicines(path: Path) -> list[ChartMedication]:
     """Read the medications from a file or a folder. Raises Refused `cli.bad_value`, `cli.unreadable`."""
     files = sorted(path.glob("*.json"))[:FILES_MAX] if path.is_dir() else [path]
     resources = [one for file in files for one in values.resources(_read(file))]
@@ -44,7 +44,7 @@ def _read(path: Path) -> Any:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
 
 
-def _charted(resource: dict[str, Any], named: dict[str, dict[str, Any]]) -> Charted:
+def _charted(resource: dict[str, Any], named: dict[str, dict[str, Any]]) -> ChartMedication:
     concept = resource.get("medicationCodeableConcept")
     reference = resource.get("medicationReference")
     told = ""
@@ -60,4 +60,6 @@ def _charted(resource: dict[str, Any], named: dict[str, dict[str, Any]]) -> Char
     displays = [str(one["display"]) for one in codings if one.get("display")]
     codes = tuple(f"{one.get('system', '')}|{one['code']}" for one in codings if one.get("code"))
     name = concept.get("text") or told or next(iter((*displays, *codes)), "a medicine without a name")
-    return Charted(str(resource.get("id", "")), str(name), codes, str(resource.get("status", "unknown")))
+    return ChartMedication(
+        str(resource.get("id", "")), str(name), codes, str(resource.get("status", "unknown"))
+    )

@@ -173,11 +173,11 @@ def read_orders(raw: bytes, rules: Rules | None = None) -> list[Order]:
     """Parse all prescriptions in a document, including those that `require_dispensable` rejects."""
     document = document_of(raw)
     found = document.require("MedicationRequest")
-    chosen = rules or rules_shown(document)
+    chosen = rules or rules_for_document(document)
     return [_order(document, one, chosen) for one in found]
 
 
-def rules_shown(document: Document) -> Rules:
+def rules_for_document(document: Document) -> Rules:
     """Return the built-in rules of the country whose profiles the document uses, or else the general rules."""
     shown = {
         str(profile)

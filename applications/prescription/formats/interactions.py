@@ -34,7 +34,7 @@ class Interaction(NamedTuple):
     sentence: str
 
 
-class Checked(NamedTuple):
+class InteractionReport(NamedTuple):
     """The interactions that were found, and the medicines that the table does not mention at all."""
 
     found: Sequence[Interaction]
@@ -51,7 +51,7 @@ class Interactions:
             for side in (0, 1):
                 self._places[row[side]][side].add(place)
 
-    def among(self, medicines: Mapping[str, Collection[str]]) -> Checked:
+    def among(self, medicines: Mapping[str, Collection[str]]) -> InteractionReport:
         """Check medicines that are taken together, given as a mapping from name to codes (`system|code`)."""
         met = {name: self._met(codes) for name, codes in medicines.items()}
         found: list[tuple[int, Interaction]] = []
@@ -62,7 +62,7 @@ class Interactions:
                 _, _, severity, sentence = self._rows[place]
                 found.append((place, Interaction(one, other, severity, sentence)))
         unknown = [name for name, (first, second) in met.items() if not first | second]
-        return Checked([one for _, one in sorted(found)], unknown)
+        return InteractionReport([one for _, one in sorted(found)], unknown)
 
     def _met(self, codes: Collection[str]) -> tuple[set[int], set[int]]:
         """Return the rows that match one of these codes in the first column, and those that do in the second."""

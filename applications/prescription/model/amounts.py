@@ -43,7 +43,7 @@ def parts_of(given: Decimal | Fraction, total: Decimal) -> int:
     return int(WHOLE * Fraction(given) // Fraction(total))
 
 
-def told_of(given: Decimal | Fraction, limits: Limits, key: bytes) -> int:
+def blurred_parts(given: Decimal | Fraction, limits: Limits, key: bytes) -> int:
     """Return the blurred number of parts that the ledger records for a cumulative quantity.
 
     `key` is the slip's document key. The result is exact at the boundaries of portions.

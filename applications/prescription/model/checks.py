@@ -69,14 +69,14 @@ def require_text(state: StateReader, *, text: Text, key: bytes, clinic: bytes, c
     doctor = identity.IDENTITIES.get(state, text.doctor)
     if doctor is None or doctor.kind != identity.PRACTITIONER or doctor.sponsor != text.clinic:
         raise NOT_SIGNED(text.doctor.hex())
-    if not _spoke_for(state, text.doctor_key, text.doctor, text.signed_ms):
+    if not _was_valid_key(state, text.doctor_key, text.doctor, text.signed_ms):
         raise NOT_SIGNED("the key did not belong to the doctor at the time of signing")
     if not contract.accredited(state, text.doctor, "prescribe", text.signed_ms):
         raise contract.NOT_ACCREDITED(f"to prescribe: {text.doctor.hex()}")
     require_sound(text.limits)
 
 
-def signed_alone(state: StateReader, *, note: Note, key: bytes, chain_id: bytes) -> Note:
+def verified_entries(state: StateReader, *, note: Note, key: bytes, chain_id: bytes) -> Note:
     """Return the dispensing record with only the entries that their pharmacies validly signed for this slip.
 
     Any holder of the slip could encrypt forged entries. The ledger remains authoritative for the dispensed total.
@@ -87,18 +87,18 @@ def signed_alone(state: StateReader, *, note: Note, key: bytes, chain_id: bytes)
         for entry, papers in zip(note.entries, resources, strict=False)
         if (not entry.amount or is_amount(entry.amount))
         and is_noted(entry, chain_id, key)
-        and _spoke_for(state, entry.pharmacy_key, entry.pharmacy, entry.time_ms)
+        and _was_valid_key(state, entry.pharmacy_key, entry.pharmacy, entry.time_ms)
     ]
     return Note(tuple(entry for entry, _ in kept), tuple(papers for _, papers in kept))
 
 
-def who_has(state: StateReader, key: bytes) -> bytes | None:
+def key_owner(state: StateReader, key: bytes) -> bytes | None:
     """Return the current or former owner of a key, or None if the ledger does not know the key."""
     known = identity.KEYS.get(state, key)
     return None if known is None else known.identity
 
 
-def _spoke_for(state: StateReader, key: bytes, who: bytes, time_ms: int) -> bool:
+def _was_valid_key(state: StateReader, key: bytes, who: bytes, time_ms: int) -> bool:
     """Return whether a key was valid for this identity at the given time."""
     own = identity.KEYS.get(state, key)
     if own is None or own.identity != who:

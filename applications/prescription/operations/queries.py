@@ -45,7 +45,7 @@ _SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class SlipStatus:
     """A slip's ledger state with its decrypted text and note, which are None if the caller may not read them.
 
     `place` is its current state key, and `number` is the number of its latest name.
@@ -76,7 +76,7 @@ class Found:
             return None
         note = self.note or Note()
         noted = Fraction(note.given())
-        told = amounts.told_of(noted, self.text.limits, self.slip.document_key)
+        told = amounts.blurred_parts(noted, self.text.limits, self.slip.document_key)
         return noted if abs(told - self.parts) <= len(note.entries) else None
 
     @property
@@ -119,19 +119,19 @@ def free(slip: View, number: int) -> list[Change]:
     return [(contract.SLIPS.key(slip.place(number + ahead)), None) for ahead in (1, 2)]
 
 
-async def look(session: Session, slip: View) -> Found:
+async def look(session: Session, slip: View) -> SlipStatus:
     """Find a slip's current state on the ledger. Raises Refused `prescription.unknown`."""
     found = await _at(session, slip, slip.place(slip.seen), slip.seen)
     for start in dict.fromkeys((slip.seen, 0)):
-        found = found or await _followed(session, slip, start)
-    found = found or await _ahead(session, slip)
+        found = found or await _find_by_events(session, slip, start)
+    found = found or await _find_by_probing(session, slip)
     if found is None:
         raise contract.UNKNOWN()
     slip.seen = found.number
     return found
 
 
-async def show(session: Session, slip: View | Found, *, others: Sequence[RpcClient] = ()) -> Found:
+async def show(session: Session, slip: View | SlipStatus, *, others: Sequence[RpcClient] = ()) -> SlipStatus:
     """Return a slip's state, and its prescription and dispensing record if the caller may read them.
 
     Args:
@@ -150,7 +150,7 @@ async def show(session: Session, slip: View | Found, *, others: Sequence[RpcClie
         return replace(found, text=None, note=None)
     text = found.slip.opened.get(state.text)
     if text is None:
-        sealed = await _letter(session, found, contract.TEXT_LETTER, others)
+        sealed = await _fetch_private_data(session, found, contract.TEXT_LETTER, others)
         with reading():
             text = document.open_text(found.slip.document_key, sealed)
             rule = partial(checks.require_text, text=text, key=state.key, clinic=state.clinic)
@@ -161,7 +161,9 @@ async def show(session: Session, slip: View | Found, *, others: Sequence[RpcClie
     return replace(found, text=text, note=note)
 
 
-async def read_note(session: Session, found: Found, kind: LetterKind, others: Sequence[RpcClient]) -> Note:
+async def read_note(
+    session: Session, found: SlipStatus, kind: LetterKind, others: Sequence[RpcClient]
+) -> Note:
     """Fetch and verify the dispensing record or the pending report.
 
     Raises RefusedByReader `prescription.text_differs`, and Refused `letters.*`.
@@ -169,16 +171,18 @@ async def read_note(session: Session, found: Found, kind: LetterKind, others: Se
     known: Note | None = found.slip.opened.get(kind.named_by(found.state, 0) or b"")
     if known is not None:
         return known
-    sealed = await _letter(session, found, kind, others)
+    sealed = await _fetch_private_data(session, found, kind, others)
     with reading():
         opened = document.open_note(found.slip.document_key, sealed)
-    rule = partial(checks.signed_alone, note=opened, key=found.state.key, chain_id=session.chain_id)
+    rule = partial(checks.verified_entries, note=opened, key=found.state.key, chain_id=session.chain_id)
     note = await found.known.judge(rule)
     found.slip.remember(letter_digest(sealed), note)
     return note
 
 
-async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequence[RpcClient]) -> bytes:
+async def _fetch_private_data(
+    session: Session, found: SlipStatus, kind: LetterKind, others: Sequence[RpcClient]
+) -> bytes:
     """Fetch a slip's encrypted text, authenticating with the slip's key if available. Retry if the slip has moved."""
     key = found.slip.signing if isinstance(found.slip, Slip) else None
     digest = kind.named_by(found.state, 0)
@@ -199,16 +203,16 @@ async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequ
                 raise
 
 
-async def _at(session: Session, slip: View, place: bytes, number: int) -> Found | None:
+async def _at(session: Session, slip: View, place: bytes, number: int) -> SlipStatus | None:
     """Return the slip at this state key, checking its public key because another slip could have been put there."""
     state = await session.state(contract.SLIPS, place)
     if state is None or slip.key not in (None, state.key):
         return None
     read = {contract.SLIPS.key(place): codec.encode(state)}
-    return Found(slip, number, place, state, known(session, read).after(free(slip, number)))
+    return SlipStatus(slip, number, place, state, known(session, read).after(free(slip, number)))
 
 
-async def _followed(session: Session, slip: View, number: int) -> Found | None:
+async def _find_by_events(session: Session, slip: View, number: int) -> SlipStatus | None:
     """Find the slip by following its move events from the state key with this number."""
     place, after = slip.place(number), BEFORE_ALL
     for _ in range(MOVES_MAX):
@@ -224,7 +228,7 @@ async def _followed(session: Session, slip: View, number: int) -> Found | None:
     return await _at(session, slip, place, number)
 
 
-async def _ahead(session: Session, slip: View) -> Found | None:
+async def _find_by_probing(session: Session, slip: View) -> SlipStatus | None:
     """Find the slip by probing its next names, because a node that started from a snapshot lacks older events."""
     numbers = range(slip.seen + 1, slip.seen + 1 + NAMES_AHEAD_MAX)
     found = await in_parts(numbers, lambda number: _at(session, slip, slip.place(number), number))

@@ -15,7 +15,7 @@ import msgspec
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.operations.queries import Found, free, look
+from consilium.applications.prescription.operations.queries import SlipStatus, free, look
 from consilium.client import (
     CertifiedState,
     Committed,
@@ -74,7 +74,7 @@ Sealed = Mapping[LetterKind, bytes]
 NOTHING: Final[Sealed] = {}
 
 
-async def act(session: Session, found: Found, name: str, body: codec.Wire) -> Found:
+async def act(session: Session, found: SlipStatus, name: str, body: codec.Wire) -> SlipStatus:
     """Dry-run and submit one operation that has no private data. Return the updated slip."""
     operations = [registry.operation(name, body)]
     await rehearsed(session, found.known, operations, await session.tip_ms())
@@ -90,12 +90,12 @@ async def rehearsed(
 
 async def settled(
     session: Session,
-    found: Found,
+    found: SlipStatus,
     operations: Sequence[Operation],
     sealed: Sealed = NOTHING,
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
-) -> Found:
+) -> SlipStatus:
     """Submit operations that each rename the slip, and return the updated slip."""
     number = found.number + len(operations)
     after = await submitted(session, found.slip, operations, found.known, number, sealed, others, keep)
@@ -104,7 +104,7 @@ async def settled(
 
 async def _decided(
     session: Session, slip: View, operations: Sequence[Operation], known: CertifiedState, done: Committed
-) -> Found:
+) -> SlipStatus:
     """Compute the slip's state after a committed transaction by running the contract locally."""
     try:
         changes = await rehearse(session, _RULES, operations, known, done.time_ms)
@@ -114,7 +114,7 @@ async def _decided(
     state = await known.judge(lambda reader: contract.SLIPS.get(reader, place))
     if state is None or slip.key not in (None, state.key):
         return await look(session, slip)
-    return Found(slip, slip.seen, place, state, known.after(free(slip, slip.seen)))
+    return SlipStatus(slip, slip.seen, place, state, known.after(free(slip, slip.seen)))
 
 
 async def submitted(
@@ -126,7 +126,7 @@ async def submitted(
     sealed: Sealed,
     others: Sequence[RpcClient],
     keep: Keep | None,
-) -> Found:
+) -> SlipStatus:
     """Submit operations that move the slip to its name `number`, deliver their private data, and return the slip.
 
     Raises Interrupted if the transaction may have committed. After any other error it has no effect.

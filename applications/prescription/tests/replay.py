@@ -96,7 +96,7 @@ class _Prescribed:
         view.seen = max(view.seen, self.seen)
         return view
 
-    def keep(self, party: str, found: client.Found, *, all_of_it: bool = False) -> None:
+    def keep(self, party: str, found: client.SlipStatus, *, all_of_it: bool = False) -> None:
         """What a party has after it acted."""
         self.seen = max(self.seen, found.slip.seen)
         self.kept[party] = found.slip if all_of_it else found.slip.view

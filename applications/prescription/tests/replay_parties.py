@@ -15,7 +15,7 @@ from typing import Final
 from consilium.applications.prescription import client, contract
 from consilium.client.operations.records import records
 from consilium.client.rpc import RpcClient
-from consilium.client.rpc.line import LineClient
+from consilium.client.rpc.socket_client import SocketClient
 from consilium.client.session import Session
 from consilium.client.transactions.batching import Together
 from consilium.client.wallet import Wallet
@@ -91,7 +91,7 @@ class Parties:
         within moments."""
         rpc = session.rpc
         if isinstance(rpc, RpcClient):
-            rpc = await self._lines.enter_async_context(LineClient(rpc.urls, rpc.token, tls=rpc.tls))
+            rpc = await self._lines.enter_async_context(SocketClient(rpc.urls, rpc.token, tls=rpc.tls))
         return Together(rpc, session.genesis, session.wallet, clock_ms=lambda: session.clock_ms)
 
     async def _accredit(self, subject: bytes, task: contract.Task) -> None:

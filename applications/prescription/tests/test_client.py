@@ -21,7 +21,7 @@ from consilium.applications.prescription.model import document, ledger_limits, p
 from consilium.applications.prescription.model.document import Dispense, Limits, Prescription
 from consilium.applications.prescription.operations import queries
 from consilium.applications.prescription.tests.test_fhir import NOT_ORDERS, bundle, raw, request
-from consilium.applications.prescription.workflows.dispensing_point import in_turn
+from consilium.applications.prescription.workflows.dispensing_point import with_current_state
 from consilium.client import private_data
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -78,7 +78,7 @@ class Town:
         known = {"total": Decimal(60), "portion": Decimal(60), "unit": "tablet", **other}
         return Limits(**{"from_ms": 0, "until_ms": later(self.care, 28 * DAY_MS), **known})
 
-    async def issue(self, **other: Any) -> client.Found:
+    async def issue(self, **other: Any) -> client.SlipStatus:
         return await client.issue(self.clinic, self.doctor, WRITTEN, self.limits(**other))
 
     async def days(self, count: int) -> None:
@@ -149,7 +149,7 @@ async def test_who_reads_a_slip_while_another_fills_it_is_told_that_it_is_filled
             return await fetch(*arguments, **options)
 
         monkeypatch.setattr(private_data, "fetch", overtaken)
-        late = in_turn(
+        late = with_current_state(
             here.linden, slip.read(code), lambda found: client.fill(here.linden, found, given(2, 60))
         )
         assert await said(late) == ("used_up", "ledger")

@@ -20,7 +20,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import DAY_MS
 
 
-async def issued(here: Town) -> client.Found:
+async def issued(here: Town) -> client.SlipStatus:
     """Sixty capsules, as a doctor's system wrote them."""
     today = datetime.fromtimestamp(now(here) / 1000, UTC).date().isoformat()
     quantity = {"value": 60, "unit": "capsule"}
@@ -33,7 +33,7 @@ def now(here: Town) -> int:
     return int(here.care.node.clock.wall_ms)
 
 
-def told(here: Town, found: client.Found) -> tuple[str, str, dict[str, Any]]:
+def told(here: Town, found: client.SlipStatus) -> tuple[str, str, dict[str, Any]]:
     """The states of request and task, and what the task counts."""
     order = json.loads(fhir_export.write_request(found, now(here)))
     task = json.loads(fhir_export.write_task(found, now(here)))

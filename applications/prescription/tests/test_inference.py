@@ -142,7 +142,7 @@ def dispense(region: Region, rng: random.Random, one: Prescribed) -> None:
     rest = portion - one.given % portion
     amount = rng.randrange(1, rest) if rest > 1 and rng.random() < 0.2 else rest
     before, after = (
-        amounts.told_of(Fraction(given), one.limits, one.slip.document_key)
+        amounts.blurred_parts(Fraction(given), one.limits, one.slip.document_key)
         for given in (one.given, one.given + amount)
     )
     bodies: list[Any] = []

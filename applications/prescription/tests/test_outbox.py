@@ -13,7 +13,7 @@ from consilium.applications.prescription.model.document import Text, sign_text
 from consilium.applications.prescription.operations import submission
 from consilium.applications.prescription.tests.test_client import WRITTEN, given, town
 from consilium.applications.prescription.workflows import prescribing
-from consilium.applications.prescription.workflows.dispensing_point import Counter
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.applications.prescription.workflows.slip_store import SlipFolder
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -31,7 +31,7 @@ class Pharmacy:
 
     async def fill(self):
         self.attempts += 1
-        counter = Counter(self.session, self.folder, Report(as_json=True))
+        counter = DispensingPoint(self.session, self.folder, Report(as_json=True))
         dispenses = given(self.attempts)
         answer = await counter.act(
             self.code, lambda found, keep: client.fill(self.session, found, dispenses, keep=keep)
@@ -77,7 +77,7 @@ async def test_an_entry_of_a_newer_release_is_kept(here, pharmacy, monkeypatch):
 
 
 async def test_a_prescription_stays_in_the_folder_if_its_text_was_not_delivered(here, tmp_path):
-    counter = Counter(here.clinic, SlipFolder(tmp_path), Report(as_json=True))
+    counter = DispensingPoint(here.clinic, SlipFolder(tmp_path), Report(as_json=True))
     here.care.rpc.fail["letters.leave"] = [Refused("identity.suspended")]
     with pytest.raises(client.Interrupted):
         await counter.issue(
@@ -90,7 +90,7 @@ async def test_a_prescription_stays_in_the_folder_if_its_text_was_not_delivered(
 
 async def test_a_prescription_that_expired_unsent_leaves_no_file(here, tmp_path, monkeypatch):
     monkeypatch.setattr("consilium.client.session.UNDECIDED_S", 0.1)
-    counter = Counter(here.clinic, SlipFolder(tmp_path), Report(as_json=True))
+    counter = DispensingPoint(here.clinic, SlipFolder(tmp_path), Report(as_json=True))
     lose_response(here.care, "submit")
     with pytest.raises(client.Interrupted) as interrupted:
         await counter.issue(

@@ -42,16 +42,16 @@ def test_whatever_is_given_adds_up(portion: Decimal, portions: int, halves: list
     most = amounts.most_of(limits.portion, limits.total)
     given = Fraction(0)
     for number in range(portions):
-        began = gone = amounts.told_of(given, limits, key)
+        began = gone = amounts.blurred_parts(given, limits, key)
         end = Fraction(portion) * (number + 1)
         for step in [*halves, *[1_000] * 2]:
             given = min(given + Fraction(step, 2), end)
-            parts = amounts.told_of(given, limits, key) - gone
+            parts = amounts.blurred_parts(given, limits, key) - gone
             assert parts >= 0
             gone += parts
         assert given == end
         assert 0 < gone - began <= most
-    assert amounts.told_of(given, limits, key) == WHOLE
+    assert amounts.blurred_parts(given, limits, key) == WHOLE
 
 
 @QUICK
@@ -63,7 +63,7 @@ def test_a_portion_is_never_too_much(
     limits = plain(portion, portions)
     begins = data.draw(st.decimals(0, limits.total - portion, places=1))
     amount = data.draw(st.decimals("0.1", portion, places=1))
-    parts = amounts.told_of(begins + amount, limits, key) - amounts.told_of(begins, limits, key)
+    parts = amounts.blurred_parts(begins + amount, limits, key) - amounts.blurred_parts(begins, limits, key)
     assert 0 < parts <= amounts.most_of(limits.portion, limits.total)
 
 
@@ -71,7 +71,7 @@ def test_a_portion_is_never_too_much(
 @given(st.integers(2, 150), KEYS)
 def test_each_tablet_counts(total: int, key: bytes) -> None:
     limits = plain(Decimal(total))
-    ends = [amounts.told_of(Fraction(number), limits, key) for number in range(total + 1)]
+    ends = [amounts.blurred_parts(Fraction(number), limits, key) for number in range(total + 1)]
     assert (ends[0], ends[-1]) == (0, WHOLE)
     assert ends == sorted(set(ends))
 
@@ -80,11 +80,13 @@ def test_others_cannot_tell_how_many_tablets_there_are() -> None:
     """Thirteen of sixty look like thirteen of sixty-one, or like fifteen of seventy."""
     keys = [some(f"key {number}", 32) for number in range(200)]
     shares = {
-        total: {amounts.told_of(Fraction(given), plain(Decimal(total)), key) * 100 // WHOLE for key in keys}
+        total: {
+            amounts.blurred_parts(Fraction(given), plain(Decimal(total)), key) * 100 // WHOLE for key in keys
+        }
         for given, total in ((13, 60), (13, 61), (15, 70))
     }
     assert shares[60] & shares[61] & shares[70]
-    assert len({amounts.told_of(Fraction(13), plain(Decimal(60)), key) for key in keys}) > 100
+    assert len({amounts.blurred_parts(Fraction(13), plain(Decimal(60)), key) for key in keys}) > 100
 
 
 @QUICK

@@ -14,11 +14,11 @@ import msgspec
 
 from consilium.appkit import Node, Packs, moment, plugins, wall_ms
 from consilium.applications.prescription import client
-from consilium.applications.prescription.client import Found
+from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import fhir, typed_orders
 from consilium.applications.prescription.model.document import Dispense, Prescription
 from consilium.applications.prescription.operations.submission import Keep
-from consilium.applications.prescription.workflows.dispensing_point import Counter
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.client import Session, as_one, read_given
 from consilium.formats import DOCUMENT_BYTES_MAX
 from consilium.ledger.api import Refused
@@ -39,7 +39,7 @@ def past(text: str) -> int:
     return time_ms
 
 
-class Given(NamedTuple):
+class DispenseInput(NamedTuple):
     """What to dispense: a quantity, a MedicationDispense file, and the receipts (`notes`) of any packs.
 
     Without any of these, it is the reported quantity or else all that is available now.
@@ -51,13 +51,13 @@ class Given(NamedTuple):
 
     async def by(
         self,
-        act: Callable[..., Awaitable[Found]],
-        here: Counter,
-        found: Found,
+        act: Callable[..., Awaitable[SlipStatus]],
+        here: DispensingPoint,
+        found: SlipStatus,
         keep: Keep,
         *,
         at_ms: int | None = None,
-    ) -> Found:
+    ) -> SlipStatus:
         """Record the dispensing through `client.fill`, `report` or `supply`, as handed over now or at `at_ms`."""
         is_unsaid = self.amount is None and self.dispense_file is None and not self.notes
         if is_unsaid and act is client.fill and found.state.reported is not None:
@@ -75,8 +75,8 @@ class Given(NamedTuple):
         return await act(here.session, found, dispenses, keep=keep)
 
     async def from_packs(
-        self, here: Counter, chosen: Node, codes: Sequence[str], found: Found, keep: Keep
-    ) -> Found:
+        self, here: DispensingPoint, chosen: Node, codes: Sequence[str], found: SlipStatus, keep: Keep
+    ) -> SlipStatus:
         """Fill the prescription and sell these packs atomically.
 
         The dispensing record gives the patient their receipts.
@@ -85,11 +85,11 @@ class Given(NamedTuple):
         async with packs(here.session, chosen, codes) as sale:
             given = self._replace(notes=tuple(map(str, sale.notes)))
 
-            async def fill(part: Session) -> Found:
+            async def fill(part: Session) -> SlipStatus:
                 return await given.by(client.fill, replace(here, session=part), found, keep)
 
             filled, _ = await as_one(here.session, fill, sale.sell)
-        done: Found = filled
+        done: SlipStatus = filled
         return done
 
     def _dispenses(

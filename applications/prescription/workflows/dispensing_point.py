@@ -18,7 +18,7 @@ import typer
 
 from consilium.appkit import Answer, Desk, Node, Report, Signer, anybody, began_s, folder_of, option, options
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.client import Found, Unfinished
+from consilium.applications.prescription.client import SlipStatus, Unfinished
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.operations.queries import known, read_note
@@ -82,7 +82,9 @@ def onlooker(node: Node) -> Signer:
         return Signer(Wallet.create("onlooker"))
 
 
-async def in_turn(session: Session, slip: View, perform: Callable[[Found], Awaitable[Found]]) -> Found:
+async def with_current_state(
+    session: Session, slip: View, perform: Callable[[SlipStatus], Awaitable[SlipStatus]]
+) -> SlipStatus:
     """Run `perform` on the slip's current state, and retry once if a concurrent operation has changed it."""
     found = await client.look(session, slip)
     try:
@@ -112,36 +114,36 @@ def asked_slip(slip: SlipOption = None) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Counter:
+class DispensingPoint:
     """A session, a folder of saved slips and an output channel for operating on prescriptions."""
 
     session: Session
     folder: SlipFolder
     report: Report
 
-    async def give(self, typed: str, perform: Callable[[Found, Keep], Awaitable[Found]]) -> Answer:
+    async def give(self, typed: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]) -> Answer:
         """Like `act`, but reject what looks like an accidental repeat of a fill.
 
         Raises Refused `prescription.given_meanwhile`.
         """
         known = self.folder.known(self.folder.find(typed), began_s())
 
-        async def once(found: Found, keep: Keep) -> Found:
+        async def once(found: SlipStatus, keep: Keep) -> SlipStatus:
             state, time_ms = found.state, await self.session.tip_ms()
             gave_last = state.last is not None and state.last.pharmacy == self.session.identity
             is_newest = gave_last and state.reported is None and time_ms < state.acted_ms + MOMENT_MS
             if is_newest and found.number > known:
                 seen = await self.seen(found)
                 self.folder.keep(found.slip, seen)  # the user has now been warned, so a repeat is deliberate
-                raise GIVEN_MEANWHILE(status_text.became(seen))
+                raise GIVEN_MEANWHILE(status_text.short_status(seen))
             return await perform(found, keep)
 
         return await self.act(typed, once)
 
-    async def act(self, typed: str, perform: Callable[[Found, Keep], Awaitable[Found]]) -> Answer:
+    async def act(self, typed: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]) -> Answer:
         """Run an operation on a slip, save its new state and describe it."""
         slip = self.folder.find(typed)
-        with naming_who(self.report):
+        with with_error_origin(self.report):
             done = await self.resume(slip)
             if done is None:
                 done = await self._performed(slip, perform)
@@ -152,7 +154,7 @@ class Counter:
                 )
         return await self.answer(done)
 
-    async def issue(self, make: Callable[[Keep], Awaitable[Found]]) -> Found:
+    async def issue(self, make: Callable[[Keep], Awaitable[SlipStatus]]) -> SlipStatus:
         """Issue a prescription. If the outcome is unknown, save the slip and tell the user how to check it."""
         try:
             return await make(self.folder)
@@ -164,7 +166,7 @@ class Counter:
             )
             raise
 
-    async def show(self, typed: str, *, whole: bool) -> tuple[Found, Answer]:
+    async def show(self, typed: str, *, whole: bool) -> tuple[SlipStatus, Answer]:
         """Return a slip's content and status. With `whole`, save the full slip and not only its view."""
         slip = self.folder.find(typed)
         finished = await self.resume(slip)
@@ -175,18 +177,18 @@ class Counter:
             answer = Answer({**answer.value, "code": code}, f"{answer.shown}\nSlip: {code}")
         return found, answer
 
-    async def answer(self, found: Found, *, whole: bool = False) -> Answer:
+    async def answer(self, found: SlipStatus, *, whole: bool = False) -> Answer:
         """Save a slip's current state and describe it."""
         seen = await self.seen(found)
         return Answer(value(self.folder.keep(found.slip, seen, whole=whole), seen), status_text.told(seen))
 
-    async def seen(self, found: Found) -> Seen:
+    async def seen(self, found: SlipStatus) -> Seen:
         """Summarise a slip's state for lists."""
         found = await self.opened(found)
         time_ms, before = await self.session.tip_ms(), self.folder.seen(found.slip)
         return status_text.seen(found, time_ms, before, await self._reported(found))
 
-    async def _reported(self, found: Found) -> Decimal:
+    async def _reported(self, found: SlipStatus) -> Decimal:
         """Return the quantity that the pharmacy has reported as pending, or 0 if it is unavailable."""
         if found.text is None or found.state.reported is None:
             return Decimal(0)
@@ -197,7 +199,7 @@ class Counter:
             return Decimal(0)
         return note.entries[-1].amount if note.entries else Decimal(0)
 
-    async def opened(self, found: Found) -> Found:
+    async def opened(self, found: SlipStatus) -> SlipStatus:
         """Add the decrypted prescription to a slip.
 
         If it is unavailable or invalid, warn and keep the ledger state.
@@ -210,9 +212,11 @@ class Counter:
             self.report.note(f"Cannot read the prescription: {refusal.words}")
             return found
 
-    async def _performed(self, slip: View, perform: Callable[[Found, Keep], Awaitable[Found]]) -> Found:
+    async def _performed(
+        self, slip: View, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]
+    ) -> SlipStatus:
         try:
-            return await in_turn(self.session, slip, lambda found: perform(found, self.folder))
+            return await with_current_state(self.session, slip, lambda found: perform(found, self.folder))
         except Interrupted:
             self.report.note(
                 "It is not yet known whether the transaction committed. Repeat the same command: it takes "
@@ -226,7 +230,7 @@ class Counter:
                     refusal.detail = f"{refusal.words} {found.state.pharmacy.hex()} holds it."
             raise
 
-    async def resume(self, slip: View) -> Found | None:
+    async def resume(self, slip: View) -> SlipStatus | None:
         """Resume the slip's outbox entry. Return None if there is no entry, or if its transaction had no effect."""
         outbox, unfinished = Outbox[Unfinished](self.session, self.folder), self.folder.unfinished(slip)
         if unfinished is None or await outbox.resume(unfinished) is None:
@@ -238,12 +242,12 @@ class Counter:
         return found
 
 
-def counter(session: Session, chosen: Node, report: Report, folder: Path | None) -> Counter:
+def counter(session: Session, chosen: Node, report: Report, folder: Path | None) -> DispensingPoint:
     """Create a command's context, using the `--slips` folder or the default one."""
-    return Counter(session, SlipFolder(folder or (folder_of(chosen) or Path()) / FOLDER), report)
+    return DispensingPoint(session, SlipFolder(folder or (folder_of(chosen) or Path()) / FOLDER), report)
 
 
-async def at_desk(desk: Desk, task: contract.Task) -> Counter:
+async def portal_dispensing_point(desk: Desk, task: contract.Task) -> DispensingPoint:
     """Create the context for a portal user.
 
     Raises Refused `prescription.not_accredited` unless they may do the task.
@@ -251,16 +255,16 @@ async def at_desk(desk: Desk, task: contract.Task) -> Counter:
     time_ms = await desk.session.tip_ms()
     if not await known(desk.session, {}).judge(lambda state: contract.may(state, desk.person, task, time_ms)):
         raise contract.NOT_ACCREDITED(f"{desk.person.hex()} to {task}")
-    return Counter(desk.session, SlipFolder(desk.folder / FOLDER), Report(as_json=True))
+    return DispensingPoint(desk.session, SlipFolder(desk.folder / FOLDER), Report(as_json=True))
 
 
 def value(called: str, seen: Seen) -> dict[str, Any]:
     """Return a slip's summary as JSON fields, with its local name."""
-    return {"slip": called, **msgspec.to_builtins(seen), "says": status_text.became(seen)}
+    return {"slip": called, **msgspec.to_builtins(seen), "says": status_text.short_status(seen)}
 
 
 @contextmanager
-def naming_who(report: Report, done: Answer | None = None) -> Iterator[None]:
+def with_error_origin(report: Report, done: Answer | None = None) -> Iterator[None]:
     """Add the origin to prescription errors: this client, its check of decrypted data, or the ledger.
 
     `done` holds results that were completed before the error, and is reported with it.

@@ -17,7 +17,7 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Any, Final, NamedTuple
 
-from consilium.applications.prescription.client import Found
+from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.errors import BAD_DOCUMENT
 from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model.document import Dispense, Entry, Prescription, Text
@@ -31,7 +31,7 @@ OTHER: Final = "urn:consilium:prescription"
 """The code system for concepts that have no FHIR code."""
 
 
-class _Words(NamedTuple):
+class _StatusCodes(NamedTuple):
     """A prescription state as a MedicationRequest status, a Task status and display text."""
 
     request: str
@@ -39,18 +39,18 @@ class _Words(NamedTuple):
     text: str
 
 
-_STATES: Final[dict[State, _Words]] = {
-    "issued": _Words("active", "ready", "ready for any pharmacy"),
-    "claimed": _Words("active", "in-progress", "claimed by a pharmacy"),
-    "on_hold": _Words("on-hold", "on-hold", "put on hold by the prescriber"),
-    "filled": _Words("completed", "completed", "dispensed in full"),
-    "cancelled": _Words("cancelled", "cancelled", "it was cancelled"),
-    "replaced": _Words("cancelled", "cancelled", "replaced by another prescription"),
-    "over": _Words("stopped", "failed", "expired"),
+_STATES: Final[dict[State, _StatusCodes]] = {
+    "issued": _StatusCodes("active", "ready", "ready for any pharmacy"),
+    "claimed": _StatusCodes("active", "in-progress", "claimed by a pharmacy"),
+    "on_hold": _StatusCodes("on-hold", "on-hold", "put on hold by the prescriber"),
+    "filled": _StatusCodes("completed", "completed", "dispensed in full"),
+    "cancelled": _StatusCodes("cancelled", "cancelled", "it was cancelled"),
+    "replaced": _StatusCodes("cancelled", "cancelled", "replaced by another prescription"),
+    "over": _StatusCodes("stopped", "failed", "expired"),
 }
 
 
-def write_request(found: Found, time_ms: int) -> bytes:
+def write_request(found: SlipStatus, time_ms: int) -> bytes:
     """Return the doctor's MedicationRequest with its status at the given block time."""
     request = dict(_original(_text(found).prescription))
     words = _STATES[state_of(found, time_ms)]
@@ -62,7 +62,7 @@ def write_request(found: Found, time_ms: int) -> bytes:
     return encoded(request)
 
 
-def write_dispenses(found: Found) -> bytes:
+def write_dispenses(found: SlipStatus) -> bytes:
     """Return a Bundle of all dispensings, including emergency supplies. Reversed ones are `entered-in-error`."""
     prescription = _text(found).prescription
     fillings: list[tuple[bytes, list[dict[str, Any]]]] = []
@@ -85,7 +85,7 @@ def write_dispenses(found: Found) -> bytes:
     )
 
 
-def write_task(found: Found, time_ms: int) -> bytes:
+def write_task(found: SlipStatus, time_ms: int) -> bytes:
     """Return a Task with the prescription's status at the given block time."""
     text = _text(found)
     limits, words = text.limits, _STATES[state_of(found, time_ms)]
@@ -110,7 +110,7 @@ def write_task(found: Found, time_ms: int) -> bytes:
     return encoded(task)
 
 
-def write_all(found: Found, time_ms: int) -> bytes:
+def write_all(found: SlipStatus, time_ms: int) -> bytes:
     """Return the request, the dispenses and the task in one Bundle."""
     request, dispenses, task = (
         json.loads(written, parse_float=Decimal)
@@ -133,7 +133,7 @@ def as_xml(written: bytes) -> bytes:
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def _text(found: Found) -> Text:
+def _text(found: SlipStatus) -> Text:
     if found.text is None:
         raise BAD_DOCUMENT("the caller is not allowed to read the prescription")
     return found.text

@@ -15,9 +15,9 @@ from rich.console import Group
 from consilium.appkit import Answer, table
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.formats import chart, interactions
-from consilium.applications.prescription.formats.interactions import Checked
+from consilium.applications.prescription.formats.interactions import InteractionReport
 from consilium.applications.prescription.workflows import status_text
-from consilium.applications.prescription.workflows.dispensing_point import Counter, value
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, value
 from consilium.applications.prescription.workflows.slip_store import Kept
 from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.client import in_parts
@@ -43,7 +43,7 @@ class Medicine(NamedTuple):
 # --- sources ----------------------------------------------------------------------------------------------------------
 
 
-async def of_slips(here: Counter, doctor: bytes | None = None) -> list[Medicine]:
+async def of_slips(here: DispensingPoint, doctor: bytes | None = None) -> list[Medicine]:
     """Return the current status of all saved slips, or of those that one doctor prescribed."""
 
     time_ms = await here.session.tip_ms()
@@ -93,7 +93,7 @@ def _of_slip(called: str, seen: Seen) -> Medicine:
     return Medicine(
         name=seen.medicine or f"slip {called}",
         products=seen.products,
-        became=status_text.became(seen),
+        became=status_text.short_status(seen),
         last_day=seen.last_day,
         slip=called,
         request=seen.request,
@@ -110,7 +110,7 @@ def _ended(seen: Seen, time_ms: int) -> Seen:
 # --- output -----------------------------------------------------------------------------------------------------------
 
 
-def checked(found: Sequence[Medicine], table_file: Path) -> Checked:
+def checked(found: Sequence[Medicine], table_file: Path) -> InteractionReport:
     """Check the medicines that the patient takes against an interaction table."""
     taken: dict[str, set[str]] = {}
     for one in found:
@@ -119,7 +119,7 @@ def checked(found: Sequence[Medicine], table_file: Path) -> Checked:
     return interactions.read(table_file).among(taken)
 
 
-def answer(found: Sequence[Medicine], said: Checked | None) -> Answer:
+def answer(found: Sequence[Medicine], said: InteractionReport | None) -> Answer:
     """Format the medication list with the result of the interaction check, if any."""
     title = "1 medicine" if len(found) == 1 else f"{len(found)} medicines"
     rows = [(one.name, one.became, one.last_day, one.slip) for one in found]
@@ -137,7 +137,7 @@ def answer(found: Sequence[Medicine], said: Checked | None) -> Answer:
     return Answer(told, Group(shown, _said(said)))
 
 
-def _said(said: Checked) -> str:
+def _said(said: InteractionReport) -> str:
     lines = [f"{one.severity}: {one.first} and {one.second}. {one.sentence}" for one in said.found]
     lines = lines or ["The table lists no interactions between these medicines."]
     if said.unknown:
@@ -148,7 +148,7 @@ def _said(said: Checked) -> str:
 # --- clean-up ---------------------------------------------------------------------------------------------------------
 
 
-async def clear(here: Counter) -> Answer:
+async def clear(here: DispensingPoint) -> Answer:
     """Remove slips that expired at least 30 days ago from the ledger. The local folder keeps their final state."""
     time_ms = await here.session.tip_ms()
     ended = []

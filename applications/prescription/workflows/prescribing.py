@@ -17,7 +17,7 @@ from consilium.applications.prescription.formats import orders, typed_orders
 from consilium.applications.prescription.formats.typed_orders import Order
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Text
-from consilium.applications.prescription.workflows.dispensing_point import at_desk
+from consilium.applications.prescription.workflows.dispensing_point import portal_dispensing_point
 from consilium.client import texts
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused, codec
@@ -65,7 +65,7 @@ class Issued(msgspec.Struct, frozen=True):
 
 async def draft(desk: Desk, asked: Ordered) -> Draft:
     """Draft the prescription for the doctor to sign."""
-    session = (await at_desk(desk, "prescribe")).session
+    session = (await portal_dispensing_point(desk, "prescribe")).session
     time_ms, slip = await session.tip_ms(), slips.new()
     order = Order(
         medicine=asked.medicine,
@@ -88,7 +88,7 @@ async def draft(desk: Desk, asked: Ordered) -> Draft:
 
 async def issue(desk: Desk, asked: Signed) -> Issued:
     """Issue a signed prescription. Repeating the request issues it only once."""
-    here, slip = await at_desk(desk, "prescribe"), slips.require_whole(slips.read(asked.slip))
+    here, slip = await portal_dispensing_point(desk, "prescribe"), slips.require_whole(slips.read(asked.slip))
     text = codec.decode(bytes.fromhex(asked.text), Text, texts.OPEN_BYTES_MAX)
     if text.doctor != desk.person:
         raise NOT_SIGNED("the signer is not the user who is logged in")

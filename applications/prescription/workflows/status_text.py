@@ -11,7 +11,7 @@ import msgspec
 
 from consilium.appkit import when
 from consilium.applications.prescription import contract
-from consilium.applications.prescription.client import Found
+from consilium.applications.prescription.client import SlipStatus
 from consilium.applications.prescription.formats import display
 from consilium.applications.prescription.model import amounts, checks
 from consilium.applications.prescription.model.document import Note
@@ -73,7 +73,7 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.given not in ("", "0")
 
 
-def state_of(found: Found, time_ms: int) -> State:
+def state_of(found: SlipStatus, time_ms: int) -> State:
     """Return a prescription's state at a block time, including expiry, which the ledger does not record."""
     slip = found.state
     if slip.state not in ("claimed", "issued"):
@@ -81,12 +81,12 @@ def state_of(found: Found, time_ms: int) -> State:
     return "over" if time_ms >= _until_ms(found) else "on_hold" if slip.stopped else slip.state
 
 
-def _until_ms(found: Found) -> int:
+def _until_ms(found: SlipStatus) -> int:
     return found.state.until_ms if found.text is None else found.text.limits.until_ms
 
 
 def seen(
-    found: Found, time_ms: int, before: Seen | None = None, reported: Decimal | Fraction = _NOTHING
+    found: SlipStatus, time_ms: int, before: Seen | None = None, reported: Decimal | Fraction = _NOTHING
 ) -> Seen:
     """Summarise the result of `client.show` at a block time. `reported` is the pending quantity.
 
@@ -143,7 +143,7 @@ _SAID: Final = (
 """The summary fields that never change."""
 
 
-def _recalled(about: Seen, before: Seen, found: Found) -> Seen:
+def _recalled(about: Seen, before: Seen, found: SlipStatus) -> Seen:
     recalled = {name: getattr(before, name) for name in _SAID}
     recalled["until_ms"] = min(about.until_ms, before.until_ms)
     if before.total:
@@ -154,7 +154,7 @@ def _recalled(about: Seen, before: Seen, found: Found) -> Seen:
     return msgspec.structs.replace(about, **recalled)
 
 
-def became(one: Seen) -> str:
+def short_status(one: Seen) -> str:
     """Describe a prescription's status in a few words."""
     given = _given(one)
     match one.state:
@@ -177,7 +177,7 @@ def became(one: Seen) -> str:
 def told(one: Seen) -> str:
     """Describe a prescription's status and the next step."""
     medicine = one.medicine or "The prescription"
-    return f"{medicine}: {became(one)}. {_next(one)}"
+    return f"{medicine}: {short_status(one)}. {_next(one)}"
 
 
 def amount_of(number: str, unit: str) -> str:

@@ -36,7 +36,7 @@ from consilium.applications.questions.model import design, privacy_budget, rows
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import charts, queries
-from consilium.applications.questions.store import Shelf
+from consilium.applications.questions.store import AnswerStore
 from consilium.client import SECRET_MODE, Session, read_given, write_new
 from consilium.ledger.api import DIGEST_BYTES
 
@@ -164,7 +164,7 @@ async def cost(
     asked = design.design_of({"columns": {"sex": {}}, "questions": [{"count": {}}]})
     (spread,) = privacy_budget.scales(asked, micro_rho)
     epsilon = privacy_budget.epsilon_of_gaussian(spread.count, answers)
-    margin = privacy_budget.SURE * spread.count
+    margin = privacy_budget.Z_95 * spread.count
     value = {
         "margin": margin,
         "epsilon": epsilon,
@@ -389,9 +389,9 @@ async def extract(
     )
 
 
-def _shelf(chosen: Node, named: Path | None) -> Shelf:
+def _shelf(chosen: Node, named: Path | None) -> AnswerStore:
     """Return the answer store. Raises `questions.not_on_shelf` if neither --shelf nor a node folder is given."""
     folder = folder_of(chosen)
     if named is None and folder is None:
         raise SHELF("--node is an address: name a folder")
-    return Shelf(named or (folder or Path()) / SHELF_FOLDER)
+    return AnswerStore(named or (folder or Path()) / SHELF_FOLDER)

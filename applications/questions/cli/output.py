@@ -11,8 +11,8 @@ from consilium.appkit import Answer, table, when
 from consilium.applications.questions.client import Counting
 from consilium.applications.questions.contract import NOISY, Inquiry
 from consilium.applications.questions.operations import results
-from consilium.applications.questions.operations.queries import Asked, Table
-from consilium.applications.questions.operations.results import Bar, Told
+from consilium.applications.questions.operations.queries import InquiryReport, Table
+from consilium.applications.questions.operations.results import Bar, QuestionResult
 
 STANDING: Final[Mapping[str, str]] = {
     "waiting": "has yet to commit",
@@ -85,7 +85,7 @@ def inquiries(found: Sequence[tuple[bytes, Inquiry]]) -> Answer:
     )
 
 
-def inquiry(found: Asked) -> Answer:
+def inquiry(found: InquiryReport) -> Answer:
     """Format an inquiry's combined results and each institution's status."""
     sites = [
         {"table": one.table.id.hex(), "owner": one.table.about.owner.hex(), "standing": one.standing}
@@ -136,7 +136,7 @@ def committed(found: Counting | None) -> str:
     return "\n".join([persons, *(["withheld:", *withheld] if withheld else [])])
 
 
-def _value(one: Told) -> dict[str, Any]:
+def _value(one: QuestionResult) -> dict[str, Any]:
     return {
         "question": one.label,
         "counts": [
@@ -154,7 +154,7 @@ def _value(one: Told) -> dict[str, Any]:
     }
 
 
-def _rows(number: int, one: Told) -> list[tuple[object, ...]]:
+def _rows(number: int, one: QuestionResult) -> list[tuple[object, ...]]:
     rows: list[tuple[object, ...]] = [
         (number, bar.label if len(one.bars) > 1 else one.label, _count(bar), bar.of) for bar in one.bars
     ]

@@ -138,7 +138,7 @@ class Design:
         raise BAD_QUESTIONS(f"there is no column {name[:CHARS_MAX]!r}; there are {known}")
 
 
-def after(design: Design, earlier: Sequence[Design]) -> Design:
+def with_earlier_questions(design: Design, earlier: Sequence[Design]) -> Design:
     """Return `design` with the questions of earlier designs about overlapping patients placed before its own.
 
     Raises:
@@ -201,7 +201,7 @@ def design_of(said: Mapping[str, Any], about: Design | None = None) -> Design:
     k, alike = known.k, known.alike
     # Only the table sets its anonymity requirement. Testing one that a requester chose would leak an exact count.
     if about is None and "anonymous" in said:
-        k, alike = _promise(said["anonymous"], known)
+        k, alike = _anonymity_requirement(said["anonymous"], known)
     asked = said.get("questions", [])
     if not isinstance(asked, list) or len(asked) > QUESTIONS_MAX:
         raise BAD_QUESTIONS(f"questions: expected a list, {QUESTIONS_MAX} at most")
@@ -248,7 +248,7 @@ def _column(name: str, said: Any) -> Column:
     return Column(name, "words" if several else "word", _words(about.get("values", []), where), source=source)
 
 
-def _promise(said: Any, design: Design) -> tuple[int, tuple[int, ...]]:
+def _anonymity_requirement(said: Any, design: Design) -> tuple[int, tuple[int, ...]]:
     about = _object(said, "anonymous")
     _only(about, ("k", "by"), "anonymous")
     names = about.get("by", [column.name for column in design.columns])

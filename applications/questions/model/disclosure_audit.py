@@ -78,7 +78,7 @@ class Audit:
                 return None
             known, how = self._pivots[pivot]
             factor = row[pivot]
-            row, made = _less(row, known, factor), _less(made, how, factor)
+            row, made = _subtract(row, known, factor), _subtract(made, how, factor)
         if not row:
             return small  # it is a linear combination of admitted counts
         withheld = small or self._gives_away(cell, row, made)
@@ -100,7 +100,7 @@ class Audit:
                 for signs in ((1,), (-1,)) if size == 1 else ((1, 1), (1, -1), (-1, 1), (-1, -1)):
                     left, how = row, made
                     for (other, its), sign in zip(others, signs, strict=True):
-                        left, how = _less(left, other, sign), _less(how, its, sign)
+                        left, how = _subtract(left, other, sign), _subtract(how, its, sign)
                     yield left, how
 
     def _tells_of(self, row: Row) -> int:
@@ -167,7 +167,7 @@ def _holds(one: Filter, value: frozenset[str] | int | None) -> bool:
     return not value.isdisjoint(one.words)
 
 
-def _less(row: Row, other: Row, factor: Number) -> Row:
+def _subtract(row: Row, other: Row, factor: Number) -> Row:
     """Return `row` minus `factor` times `other`."""
     left = dict(row)
     for place, value in other.items():

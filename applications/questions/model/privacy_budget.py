@@ -27,7 +27,7 @@ ANSWERS_MAX: Final = 100_000
 EPSILON_MAX: Final = 1e4
 UPWARDS: Final = 1 + 1e-12
 """A safety factor, so that rounding never makes the noise smaller than the cost requires."""
-SURE: Final = 1.96
+Z_95: Final = 1.96
 """The number of standard deviations for a 95% confidence interval."""
 _GRID: Final = 2**15
 _TAILS: Final = 12
@@ -35,14 +35,14 @@ _TAILS: Final = 12
 
 
 @dataclass(frozen=True, slots=True)
-class Spread:
+class NoiseScale:
     """The standard deviations of a question's noise: for each count, and for the sum of a mean."""
 
     count: float
     sum: float = 0.0
 
 
-def scales(design: Design, cost: int) -> list[Spread]:
+def scales(design: Design, cost: int) -> list[NoiseScale]:
     """Return each question's noise when a total `cost` in micro-rho is split equally between the questions.
 
     One patient changes one count or one histogram bar by 1. A mean spends half on its count and half on its sum.
@@ -51,15 +51,17 @@ def scales(design: Design, cost: int) -> list[Spread]:
     spreads = []
     for question in design.questions:
         if question.verb != "mean" or question.column is None:
-            spreads.append(Spread(_scale(1, rho)))
+            spreads.append(NoiseScale(_scale(1, rho)))
         else:
             spreads.append(
-                Spread(_scale(1, rho / 2), _scale(reach(design.columns[question.column]), rho / 2))
+                NoiseScale(
+                    _scale(1, rho / 2), _scale(sum_sensitivity(design.columns[question.column]), rho / 2)
+                )
             )
     return spreads
 
 
-def reach(column: Column) -> int:
+def sum_sensitivity(column: Column) -> int:
     """Return the sensitivity of a column's sum when values are centred on the middle of its range."""
     middle = (column.low + column.high) // 2
     return max(column.high - middle, middle - column.low)
@@ -99,7 +101,7 @@ def epsilon_of_laplace(scale: float, answers: int, delta: float = DELTA) -> floa
     losses = [0.0] * (2 * _GRID)
     for place, mass in _losses(each, steps):
         losses[place] += mass  # negative losses wrap around to the end
-    summed = _transformed([one**answers for one in _transformed([complex(one) for one in losses], -1)], 1)
+    summed = _fft([one**answers for one in _fft([complex(one) for one in losses], -1)], 1)
     found = [
         (place * step, max(0.0, one.real / len(losses))) for place, one in enumerate(summed[:_GRID]) if place
     ]
@@ -148,11 +150,11 @@ def _losses(each: float, steps: int) -> list[tuple[int, float]]:
     return found
 
 
-def _transformed(values: Sequence[complex], sign: int) -> list[complex]:
+def _fft(values: Sequence[complex], sign: int) -> list[complex]:
     """Compute the Cooley-Tukey FFT of a sequence whose length is a power of 2."""
     if len(values) == 1:
         return list(values)
-    even, odd = _transformed(values[::2], sign), _transformed(values[1::2], sign)
+    even, odd = _fft(values[::2], sign), _fft(values[1::2], sign)
     turned = [cmath.exp(sign * 2j * pi * place / len(values)) * one for place, one in enumerate(odd)]
     return [a + b for a, b in zip(even, turned, strict=True)] + [
         a - b for a, b in zip(even, turned, strict=True)

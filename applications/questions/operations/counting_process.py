@@ -24,7 +24,7 @@ MISSING: Final = 3
 """The exit code if DuckDB or OpenDP is not installed."""
 TOO_MUCH: Final = 4
 """The exit code if the memory limit is exceeded."""
-SHUT: Final = (
+SANDBOX_SETTINGS: Final = (
     "temp_directory = ''",
     "autoinstall_known_extensions = false",
     "autoload_known_extensions = false",
@@ -102,7 +102,7 @@ class Counter:
 
         self._design = design
         self._base = duckdb.connect(":memory:", config={"threads": "1", "memory_limit": f"{MEMORY_MB}MB"})
-        for setting in SHUT:
+        for setting in SANDBOX_SETTINGS:
             self._base.execute(f"SET {setting}")
         columns = ", ".join(f"c{place} {TYPES[one.kind]}" for place, one in enumerate(design.columns))
         self._base.execute(f"CREATE TABLE people ({columns})")
@@ -255,7 +255,7 @@ def noisy(design: Design, counter: Counter, cost: int) -> Counted:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def broken(design: Design, counter: Counter) -> int:
+def anonymity_violation(design: Design, counter: Counter) -> int:
     """Return the smallest group's size if the table is no longer k-anonymous, as after a withdrawal, else 0."""
     if design.k <= 1:
         return 0
@@ -313,7 +313,7 @@ def main() -> int:
         answer: Counted | Alike
         if task.what == "alike":
             answer = counter.alike(task.design.alike, task.design.k)
-        elif about := broken(task.design, counter):
+        elif about := anonymity_violation(task.design, counter):
             own = task.design.questions[task.before :]
             nothing = [Cell(None, BROKEN, about=about) for one in own for _ in one.cells]
             answer = Counted(nothing, [None for _ in own])

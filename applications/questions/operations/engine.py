@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from consilium.applications.questions.errors import BUSY, NOT_INSTALLED
-from consilium.applications.questions.model.design import Design, after
+from consilium.applications.questions.model.design import Design, with_earlier_questions
 from consilium.applications.questions.operations.counting_process import (
     MEMORY_MB,
     MISSING,
@@ -39,7 +39,7 @@ async def exact(
         told: Earlier answers, aligned with the end of the combined cells of `earlier` and `design`.
         earlier: Other question lists about some of the same patients.
     """
-    every, before = after(design, earlier), sum(len(one.questions) for one in earlier)
+    every, before = with_earlier_questions(design, earlier), sum(len(one.questions) for one in earlier)
     task = Task(
         every, [list(one) for one in values], "exact", told=[list(one) for one in told], before=before
     )

@@ -12,7 +12,7 @@ from consilium.applications.questions.contract import AskedTable, Inquiry, Stand
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.operations import results
-from consilium.applications.questions.operations.results import Part, Told
+from consilium.applications.questions.operations.results import QuestionResult, SiteAnswer
 from consilium.client import CertifiedState, Session, in_parts, published_documents as documents
 
 
@@ -34,13 +34,13 @@ class Site:
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class InquiryReport:
     """An inquiry with each institution's status and the combined results."""
 
     id: bytes
     about: Inquiry
     sites: tuple[Site, ...]
-    told: tuple[Told, ...]
+    told: tuple[QuestionResult, ...]
 
 
 async def tables(session: Session, owner: bytes | None = None) -> list[Table]:
@@ -69,7 +69,7 @@ async def inquiries(session: Session) -> list[tuple[bytes, Inquiry]]:
     return [(one.id, one.thing) for one in sorted(every, key=lambda one: (one.until_ms, one.id))]
 
 
-async def inquiry(session: Session, identifier: bytes) -> Asked:
+async def inquiry(session: Session, identifier: bytes) -> InquiryReport:
     """Return an inquiry and its results, even if it has ended. Raises `questions.unknown` if it does not exist."""
     known = await session.state(contract.INQUIRIES, identifier)
     if known is None:
@@ -79,9 +79,11 @@ async def inquiry(session: Session, identifier: bytes) -> Asked:
     questions = await read_questions(session, known, asked)
     raw = await session.rpc.states([contract.SAID.key(identifier, one) for one in known.tables])
     said = [None if one is None else contract.SAID.decode(one) for one in raw]
-    sites = [Site(one, contract.stands(known, its, time_ms)) for one, its in zip(asked, said, strict=True)]
+    sites = [
+        Site(one, contract.answer_status(known, its, time_ms)) for one, its in zip(asked, said, strict=True)
+    ]
     parts = [
-        Part(
+        SiteAnswer(
             one.id,
             one.about.owner,
             its,
@@ -89,7 +91,7 @@ async def inquiry(session: Session, identifier: bytes) -> Asked:
         )
         for one, its, heard in zip(asked, questions, said, strict=True)
     ]
-    return Asked(identifier, known, tuple(sites), tuple(results.together(parts, known.cost)))
+    return InquiryReport(identifier, known, tuple(sites), tuple(results.combine_answers(parts, known.cost)))
 
 
 async def read_questions(session: Session, known: Inquiry, asked: Sequence[Table]) -> list[Design]:

@@ -16,7 +16,7 @@ import msgspec
 from consilium.applications.questions.contract import CONTENT_BYTES_MAX
 from consilium.applications.questions.errors import SINGLES_OUT
 from consilium.applications.questions.model.design import Design, Filter, Group, Question
-from consilium.applications.questions.model.privacy_budget import SURE, Spread, scales
+from consilium.applications.questions.model.privacy_budget import Z_95, NoiseScale, scales
 from consilium.applications.questions.operations.counting_process import Counted, middle
 
 OTHER_REASON: Final = "withheld"
@@ -35,7 +35,7 @@ class Content(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class SiteAnswer:
     """One table's contribution to an inquiry. `content` is None if its answer is missing or invalid."""
 
     table: bytes
@@ -56,7 +56,7 @@ class Bar:
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class QuestionResult:
     """The combined result of one question. `mean` is None if it is not a mean or no patient was counted."""
 
     label: str
@@ -89,7 +89,7 @@ def read(content: bytes, design: Design) -> Content | None:
     return found if fits else None
 
 
-def together(parts: Sequence[Part], cost: int) -> list[Told]:
+def combine_answers(parts: Sequence[SiteAnswer], cost: int) -> list[QuestionResult]:
     """Combine the institutions' answers for each question. `cost` is each table's privacy cost, or 0 if exact."""
     if not parts:
         return []
@@ -97,17 +97,17 @@ def together(parts: Sequence[Part], cost: int) -> list[Told]:
     counted = groups(parts[0].design)
     heard = [(one, one.content) for one in parts if one.content is not None and groups(one.design) == counted]
     design, found, place = parts[0].design, [], 0
-    spreads = scales(design, cost) if cost else [Spread(0.0)] * len(design.questions)
+    spreads = scales(design, cost) if cost else [NoiseScale(0.0)] * len(design.questions)
     for number, (question, spread) in enumerate(zip(design.questions, spreads, strict=True)):
         bars = []
         for at, cell in enumerate(question.cells, place):
             counts = [count for _, said in heard if (count := said.counts[at]) is not None]
             withheld = tuple(said.reason(at) for _, said in heard if said.counts[at] is None)
             # The noise is an integer, so round the margin: 4.9 would otherwise act as 4.
-            margin = max(1, round(SURE * spread.count * len(counts) ** 0.5)) if cost and counts else 0
+            margin = max(1, round(Z_95 * spread.count * len(counts) ** 0.5)) if cost and counts else 0
             bars.append(Bar(label(design, cell), sum(counts), margin, len(counts), withheld))
         mean, margin = _mean(question, number, place, [(one, said, cost) for one, said in heard])
-        found.append(Told(describe(design, question), tuple(bars), mean, margin))
+        found.append(QuestionResult(describe(design, question), tuple(bars), mean, margin))
         place += len(question.cells)
     return found
 
@@ -124,7 +124,7 @@ def describe(design: Design, question: Question) -> str:
 
 
 def _mean(
-    question: Question, number: int, place: int, heard: Sequence[tuple[Part, Content, int]]
+    question: Question, number: int, place: int, heard: Sequence[tuple[SiteAnswer, Content, int]]
 ) -> tuple[float | None, float]:
     """Return the overall mean and its margin. Each institution's sum is centred on the middle of its own range."""
     if question.verb != "mean" or question.column is None:
@@ -145,7 +145,7 @@ def _mean(
     mean = total / persons
     # Noise in a count also moves the mean, in proportion to the mean's distance from the centre.
     noise = hypot(*(hypot(of_sum, of_count * (mean - centre)) for of_sum, of_count, centre in noises))
-    return mean, SURE * noise / persons
+    return mean, Z_95 * noise / persons
 
 
 def groups(design: Design) -> list[set[str]]:

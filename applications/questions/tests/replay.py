@@ -22,7 +22,7 @@ from consilium.applications.questions.model import privacy_budget, rows
 from consilium.applications.questions.model.design import PATIENT, Column, Design, design_of, word
 from consilium.applications.questions.operations import engine, queries
 from consilium.applications.questions.operations.counting_process import Alike
-from consilium.applications.questions.store import Shelf
+from consilium.applications.questions.store import AnswerStore
 from consilium.client.crypto.sharing import make_compartment
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
@@ -104,7 +104,7 @@ class Replay(Adapter):
                 listed,
                 await hospital.tip_ms() + 366 * DAY_MS,
                 [],
-                Shelf(Path(folder)),
+                AnswerStore(Path(folder)),
                 budget=_whole(said["budget_micro_rho"]),
             )
         return opened.id
@@ -136,7 +136,7 @@ class Replay(Adapter):
             listed = await client.publish(who, json.dumps(asked).encode())
         members = [rows.row(design_of(asked), patient, said) for patient, said in cohort.rows]
         with TemporaryDirectory() as folder:
-            shelf, until_ms = Shelf(Path(folder)), await hospital.tip_ms() + 366 * DAY_MS
+            shelf, until_ms = AnswerStore(Path(folder)), await hospital.tip_ms() + 366 * DAY_MS
             name = f"cohort {new_id().hex()}"
             table = await client.open(hospital, name, listed, until_ms, members, shelf, leave_out=True)
             inquiry = await client.ask(who, [table.id])

@@ -14,7 +14,7 @@ from consilium.applications.questions import client
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.rows import Row, row
 from consilium.applications.questions.operations.queries import Table
-from consilium.applications.questions.store import Shelf
+from consilium.applications.questions.store import AnswerStore
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.client.session import Session
@@ -72,8 +72,8 @@ class Study:
         await consent.revoke(self.sessions[patient], self.consents[patient])
         await self.care.tick()
 
-    def shelf(self, hospital: Session) -> Shelf:
-        return Shelf(self.folder / hospital.identity.hex())
+    def shelf(self, hospital: Session) -> AnswerStore:
+        return AnswerStore(self.folder / hospital.identity.hex())
 
     def rows(self, hospital: Session) -> list[Row]:
         return self.people[hospital.identity]

@@ -7,7 +7,7 @@ from random import Random
 from consilium.applications.questions.model.design import design_of
 from consilium.applications.questions.model.privacy_budget import scales
 from consilium.applications.questions.operations import results
-from consilium.applications.questions.operations.results import Content, Part
+from consilium.applications.questions.operations.results import Content, SiteAnswer
 
 PERSONS, AGE, MIDDLE, COST, RUNS = 2_000, 3, 60, 600_000, 2_000
 
@@ -17,12 +17,12 @@ def test_nineteen_of_twenty_answers_are_within_their_margins() -> None:
     has = design_of({"columns": {"age": {"from": 0, "to": 120}}, "questions": [{"mean": "age"}]})
     (spread,), chance = scales(has, COST), Random(1)
 
-    def part() -> Part:
+    def part() -> SiteAnswer:
         count = round(chance.gauss(PERSONS, spread.count))
         summed = round(chance.gauss(PERSONS * (AGE - MIDDLE), spread.sum))
-        return Part(b"", b"", has, Content([count], [summed]))
+        return SiteAnswer(b"", b"", has, Content([count], [summed]))
 
-    told = [results.together([part() for _ in range(4)], COST)[0] for _ in range(RUNS)]
+    told = [results.combine_answers([part() for _ in range(4)], COST)[0] for _ in range(RUNS)]
     counts = sum(abs(one.bars[0].count - 4 * PERSONS) <= one.bars[0].margin for one in told)
     means = sum(abs((one.mean or 0) - AGE) <= one.mean_margin for one in told)
     assert 0.935 < counts / RUNS < 0.98
@@ -34,5 +34,7 @@ def test_bars_of_other_groups_are_not_added_up() -> None:
         design_of({"columns": {"sex": {"values": values}}, "questions": [{"histogram": "sex"}]})
         for values in (["f", "m"], ["m", "f"])
     ]
-    (told,) = results.together([Part(b"", b"", one, Content([20, 30], [None])) for one in designs], COST)
+    (told,) = results.combine_answers(
+        [SiteAnswer(b"", b"", one, Content([20, 30], [None])) for one in designs], COST
+    )
     assert [(one.count, one.of) for one in told.bars] == [(20, 1), (30, 1)]

@@ -33,7 +33,7 @@ from consilium.applications.register.formats.readers import Form
 from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registry_numbers import number_of
 from consilium.applications.register.operations import commitments
-from consilium.applications.register.operations.queries import Known
+from consilium.applications.register.operations.queries import TrialHistory
 from consilium.client import Session, free_path, read_given, write_new
 from consilium.ledger.api import verify_receipt
 
@@ -446,7 +446,7 @@ async def revoke(session: Session, trial: TrialArgument, version: VersionArgumen
     return Answer(value, f"version {version} of {_named(known)}: this institution's approval is revoked")
 
 
-def _named(known: Known) -> str:
+def _named(known: TrialHistory) -> str:
     return known.trial.numbers[0] if known.trial.numbers else known.id.hex()
 
 

@@ -13,7 +13,7 @@ from consilium.applications.register.client import Taken
 from consilium.applications.register.model import dates, facts
 from consilium.applications.register.model.facts import Change, Facts, OutcomeChange, Step, Timing
 from consilium.applications.register.model.registration import STATUSES, Registration
-from consilium.applications.register.operations.queries import Known, Said
+from consilium.applications.register.operations.queries import TrialHistory, VersionDetails
 
 PAPERS: Final = {
     "form": "consent form",
@@ -36,7 +36,7 @@ def line(text: str, chars_max: int | None = None) -> str:
 # --- sentences --------------------------------------------------------------------------------------------------------
 
 
-def beside(timing: Timing, current: Registration) -> str:
+def relative_to_start(timing: Timing, current: Registration) -> str:
     """Return the end of a sentence that relates a date to the trial's start."""
     start = current.status.start_date_struct.date
     match timing.verdict:
@@ -76,16 +76,16 @@ def _in(phase: str) -> str:
     }.get(phase, phase)
 
 
-def sentences(known: Known, found: Facts) -> Iterator[str]:
+def sentences(known: TrialHistory, found: Facts) -> Iterator[str]:
     """Yield a sentence for each fact about a trial's timing and changes."""
     current = known.said(found.current).registration
     if current is None:  # `current` always refers to a readable registration
         return
     if current.is_on_record and current.status.study_first_submit_date:
-        yield f"It was registered on {found.registered.day}{beside(found.registered, current)}"
+        yield f"It was registered on {found.registered.day}{relative_to_start(found.registered, current)}"
     first = min(one.said_ms for one in known.heard)
     older = any(one.day.last < dates.day_of(first) for one in known.heard)
-    yield f"It has been on this ledger since {when(first)}{beside(found.entered, current)}" + (
+    yield f"It has been on this ledger since {when(first)}{relative_to_start(found.entered, current)}" + (
         " Earlier dates are as reported by its registry." if older else ""
     )
     for change in found.outcome_changes:
@@ -97,11 +97,11 @@ def sentences(known: Known, found: Facts) -> Iterator[str]:
     for one in known.versions:
         if one.version.commitment is not None:
             day = dates.day_of(one.version.said_ms)
-            stood = beside(facts.timing(current, dates.Span(day, day)), current)
+            stood = relative_to_start(facts.timing(current, dates.Span(day, day)), current)
             yield f"The {PAPERS[one.version.paper]} of version {one.number} was committed on {day}{stood}"
 
 
-def version(said: Said) -> str:
+def version(said: VersionDetails) -> str:
     """Describe a version: its type, when it was recorded and who approved it."""
     about = said.version
     of = ""
@@ -122,7 +122,7 @@ def version(said: Said) -> str:
     )
 
 
-def _approved(said: Said) -> str:
+def _approved(said: VersionDetails) -> str:
     told = [f"{one.committee.hex()} from {_day(one.from_day)}" for one in said.standing]
     taken_back = [one.committee.hex() for one in said.approvals if one.revoked_ms is not None]
     words = f"approved by {', '.join(told)}" if told else "no approval"
@@ -136,7 +136,7 @@ def _day(number: int) -> date:
 # --- command results --------------------------------------------------------------------------------------------------
 
 
-def value_of(known: Known) -> dict[str, Any]:
+def value_of(known: TrialHistory) -> dict[str, Any]:
     """Return a trial as a JSON object."""
     found = known.facts
     return {
@@ -158,12 +158,12 @@ def value_of(known: Known) -> dict[str, Any]:
     }
 
 
-def shown(found: Sequence[Known]) -> Answer:
+def shown(found: Sequence[TrialHistory]) -> Answer:
     """Format the full details of each trial. Several institutions may have registered the same one."""
     return Answer([value_of(one) for one in found], "\n\n".join(map(_sheet, found)))
 
 
-def _sheet(known: Known) -> str:
+def _sheet(known: TrialHistory) -> str:
     current = known.current
     if current is None:
         lines = ["A trial with no published registration yet"]
@@ -198,7 +198,7 @@ def _people(current: Registration) -> str:
     return f"{count} people" if is_known else f"{count} people planned"
 
 
-def listed(found: Sequence[Known]) -> Answer:
+def listed(found: Sequence[TrialHistory]) -> Answer:
     """Format search results with one row per trial."""
     rows = [
         (
@@ -224,7 +224,7 @@ def _verdict(found: Facts | None) -> str:
     return {"before": "before the start", "after": "after the start"}.get(verdict, verdict)
 
 
-def compared(known: Known, steps: Sequence[Step]) -> Answer:
+def compared(known: TrialHistory, steps: Sequence[Step]) -> Answer:
     """Format the changes between versions, with the old and new values."""
     rows: list[tuple[object, ...]] = []
     for step in steps:

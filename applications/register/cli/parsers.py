@@ -14,7 +14,7 @@ from consilium.applications.register.model import dates, facts, registration
 from consilium.applications.register.model.facts import Step
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.model.registry_numbers import number_of
-from consilium.applications.register.operations.queries import Known, Source, find
+from consilium.applications.register.operations.queries import Source, TrialHistory, find
 from consilium.client import read_given
 from consilium.contracts.api import DOCUMENT_BYTES_MAX, MediaType
 from consilium.ledger.api import Refused
@@ -30,7 +30,7 @@ MEDIA_TYPES: Final[dict[str, MediaType]] = {
 STATUS: Final = "statusModule"
 
 
-async def trials(source: Source, text: str) -> list[Known]:
+async def trials(source: Source, text: str) -> list[TrialHistory]:
     """Return the trials that match a number, an id prefix or words. Raises `register.unknown` if there are none."""
     found = await find(source, text)
     if not found:
@@ -38,7 +38,7 @@ async def trials(source: Source, text: str) -> list[Known]:
     return found
 
 
-async def trial(source: Source, text: str, owner: bytes | None = None) -> Known:
+async def trial(source: Source, text: str, owner: bytes | None = None) -> TrialHistory:
     """Return the single trial that the text refers to.
 
     Among several matches, prefer those of `owner`. Among one institution's, prefer the trial whose first number
@@ -81,7 +81,7 @@ def draft(base: Registration | None, answers: Mapping[str, Any], today: date) ->
         for parent in parents:
             place = place.setdefault(parent, {})
         place[last] = answer
-    return registration.made(value)
+    return registration.build_registration(value)
 
 
 def outcomes(texts: Sequence[str]) -> list[dict[str, str]]:
@@ -99,7 +99,7 @@ def expected(text: str | None, today: date) -> dict[str, str] | None:
     return {"date": text, "type": kind}
 
 
-def steps(known: Known, first: int | None, last: int | None) -> Sequence[Step]:
+def steps(known: TrialHistory, first: int | None, last: int | None) -> Sequence[Step]:
     """Return the changes in each version, or between two given versions. Raises `register.unknown`."""
     found = known.facts
     if found is None:

@@ -119,7 +119,7 @@ def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:
         "derivedSection": {"miscInfoModule": {"versionHolder": row.get("processed_date")}},
         "hasResults": bool(row.get("results_first_submitted_date")),
     }
-    return registration.made(value, f"{row['nct_id']}: ")
+    return registration.build_registration(value, f"{row['nct_id']}: ")
 
 
 def _dated(row: Row, name: str) -> dict[str, str]:

@@ -107,8 +107,8 @@ class _Study:
                 "detailedDescription": _text(study["description"]),
             },
             "conditionsModule": {
-                "conditions": [_said(one) for one in study["condition"]],
-                "keywords": [_said(one) for one in study["keyword"]],
+                "conditions": [_display_text(one) for one in study["condition"]],
+                "keywords": [_display_text(one) for one in study["keyword"]],
             },
             "designModule": {
                 "studyType": self._type(),
@@ -120,7 +120,7 @@ class _Study:
             "outcomesModule": self._outcomes(),
         }
         where = f"{KIND}/{self._found.id}: " if self._found.id else ""
-        return registration.made({"protocolSection": value}, where)
+        return registration.build_registration({"protocolSection": value}, where)
 
     def _identification(self) -> dict[str, Any]:
         """Build the identification module. An identifier without a type or system is normally the sponsor's own."""
@@ -132,7 +132,7 @@ class _Study:
         own = sorted(
             (is_typed, place) for place, (said, is_typed) in enumerate(listed) if number_of(said) is None
         )
-        labels = [one for one in self._study["label"] if "official" in _said(one["type"]).casefold()]
+        labels = [one for one in self._study["label"] if "official" in _display_text(one["type"]).casefold()]
         return {
             "nctId": nct,
             "orgStudyIdInfo": {"id": listed[own[0][1]][0] if own else ""},
@@ -156,7 +156,7 @@ class _Study:
         begun = kind if is_actual or state == "NOT_YET_RECRUITING" else ""
         return {
             "overallStatus": state,
-            "whyStopped": _said(study["whyStopped"]) or _said(study["reasonStopped"]),
+            "whyStopped": _display_text(study["whyStopped"]) or _display_text(study["reasonStopped"]),
             "startDateStruct": {"date": _day(period["start"]), "type": begun},
             "completionDateStruct": {"date": _day(period["end"]), "type": kind},
             "lastUpdateSubmitDate": _day(study["date"]) or _day(study["meta"]["lastUpdated"]),
@@ -181,7 +181,7 @@ class _Study:
     def _type(self) -> str:
         study = self._study
         said = " ".join(
-            _said(one) for name in ("studyDesign", "category", "classifier") for one in study[name]
+            _display_text(one) for name in ("studyDesign", "category", "classifier") for one in study[name]
         ).upper()
         return next((one for one in ("INTERVENTIONAL", "OBSERVATIONAL") if one in said), "")
 
@@ -202,7 +202,7 @@ class _Study:
 
     def _arms(self) -> Iterator[dict[str, str]]:
         for one in (*self._study["comparisonGroup"], *self._study["arm"]):
-            kind = code(_said(one["type"]).replace("-", " "))
+            kind = code(_display_text(one["type"]).replace("-", " "))
             yield {"label": _text(one["name"]), "type": kind, "description": _text(one["description"])}
 
     def _outcomes(self) -> dict[str, list[dict[str, str]]]:
@@ -227,7 +227,7 @@ def _text(member: Member) -> str:
     return (member.value or "").strip()
 
 
-def _said(concept: Member) -> str:
+def _display_text(concept: Member) -> str:
     """Return a CodeableConcept's text, or else its first display name or code."""
     coding = concept["coding"]
     return concept["text"].text() or coding["display"].text() or coding["code"].text()

@@ -79,7 +79,7 @@ class Kind(NamedTuple):
     write: Callable[[Any], list[Element]]
 
 
-def _said(words: str, **attributes: str) -> Element:
+def _text_element(words: str, **attributes: str) -> Element:
     return Element("", {name: one for name, one in attributes.items() if one}, [], [words])
 
 
@@ -117,7 +117,9 @@ def _masking(found: list[Element]) -> dict[str, Any]:
 
 def _masked(value: dict[str, Any]) -> list[Element]:
     who = ", ".join(map(text, value.get("whoMasked", ())))
-    return [_said(text(value["masking"]) + (f" ({who})" if who else ""))] if value.get("masking") else []
+    return (
+        [_text_element(text(value["masking"]) + (f" ({who})" if who else ""))] if value.get("masking") else []
+    )
 
 
 def _phases(found: list[Element]) -> list[str]:
@@ -130,35 +132,40 @@ def _type_of(value: dict[str, str]) -> str:
     return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(value.get("type", ""), "")
 
 
-TEXT: Final = Kind(_first, lambda value: [_said(value)])
-TEXTS: Final = Kind(lambda found: [one.line for one in found], lambda value: list(map(_said, value)))
-CODE: Final = Kind(lambda found: code(_first(found)), lambda value: [_said(text(value))])
+TEXT: Final = Kind(_first, lambda value: [_text_element(value)])
+TEXTS: Final = Kind(lambda found: [one.line for one in found], lambda value: list(map(_text_element, value)))
+CODE: Final = Kind(lambda found: code(_first(found)), lambda value: [_text_element(text(value))])
 TRUTH: Final = Kind(
     lambda found: {"YES": True, "NO": False}.get(code(_first(found))),
-    lambda value: [_said("Yes" if value else "No")],
+    lambda value: [_text_element("Yes" if value else "No")],
 )
-DAY: Final = Kind(lambda found: iso(_first(found)), lambda value: [_said(in_words(value))])
+DAY: Final = Kind(lambda found: iso(_first(found)), lambda value: [_text_element(in_words(value))])
 DATED: Final = Kind(
-    _dated, lambda value: [_said(in_words(value["date"]), type=_type_of(value))] if value.get("date") else []
+    _dated,
+    lambda value: [_text_element(in_words(value["date"]), type=_type_of(value))] if value.get("date") else [],
 )
-BLOCK: Final = Kind(_block, lambda value: [_said(value)])
-AGE: Final = Kind(lambda found: "" if _first(found) == "N/A" else _first(found), lambda value: [_said(value)])
+BLOCK: Final = Kind(_block, lambda value: [_text_element(value)])
+AGE: Final = Kind(
+    lambda found: "" if _first(found) == "N/A" else _first(found), lambda value: [_text_element(value)]
+)
 COUNT: Final = Kind(
     _count,
     lambda value: (
-        [_said(str(value["count"]), type=_type_of(value))] if value.get("count") is not None else []
+        [_text_element(str(value["count"]), type=_type_of(value))] if value.get("count") is not None else []
     ),
 )
 MASKING: Final = Kind(_masking, _masked)
-PHASES: Final = Kind(_phases, lambda value: [_said("/".join(text(one) for one in value))] if value else [])
+PHASES: Final = Kind(
+    _phases, lambda value: [_text_element("/".join(text(one) for one in value))] if value else []
+)
 NUMBERS: Final = Kind(
     lambda found: [{"id": one.line} for one in found],
-    lambda value: [_said(one["id"]) for one in value if one.get("id")],
+    lambda value: [_text_element(one["id"]) for one in value if one.get("id")],
 )
-STATUS: Final = Kind(_first, lambda value: [_said(registration.STATUSES[value])])
+STATUS: Final = Kind(_first, lambda value: [_text_element(registration.STATUSES[value])])
 HEADER: Final = Kind(
     lambda found: iso(_first(found).partition(PROCESSED)[2]),
-    lambda value: [_said(PROCESSED + in_words(value))],
+    lambda value: [_text_element(PROCESSED + in_words(value))],
 )
 
 Rows = Sequence[tuple[str, str, "Kind | Rows"]]
@@ -318,7 +325,9 @@ def read(raw: bytes) -> Registration:
     _modernise(root)
     found = _members(root, ROWS)
     found["hasResults"] = bool(root.all("clinical_results"))
-    return registration.made(found, people=[one.line for path in PEOPLE for one in root.all(path)])
+    return registration.build_registration(
+        found, people=[one.line for path in PEOPLE for one in root.all(path)]
+    )
 
 
 def _modernise(root: Element) -> None:
@@ -335,7 +344,7 @@ def _modernise(root: Element) -> None:
     for name, called in IN_A_LINE.items():
         said = re.search(rf"\b{called}: (.+?)(?=, [A-Z][A-Za-z ]+: |$)", line.line)
         if said is not None:
-            root.add(f"study_design_info/{name}", _said(said[1]))
+            root.add(f"study_design_info/{name}", _text_element(said[1]))
 
 
 def _members(element: Element, rows: Rows) -> dict[str, Any]:

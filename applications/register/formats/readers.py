@@ -64,7 +64,9 @@ def _of_one(text: bytes) -> list[Registration]:
     value = read_json(text, DEPTH_MAX, VALUES_MAX)
     if _is_fhir(value):
         return fhir.read(text)
-    return [registration.made(one, where, set(_people(one))) for where, one in _studies(value, "")]
+    return [
+        registration.build_registration(one, where, set(_people(one))) for where, one in _studies(value, "")
+    ]
 
 
 def _studies(value: Any, where: str) -> Iterator[tuple[str, dict[str, Any]]]:

@@ -26,7 +26,7 @@ class Span(NamedTuple):
     last: date
 
 
-class Compared(NamedTuple):
+class DateComparison(NamedTuple):
     """The order of two dates and their minimum distance in days, negative if before. The same day is `before` by 0."""
 
     order: Order
@@ -42,15 +42,15 @@ def span(text: str) -> Span | None:
     return Span(found.start.date(), found.last_day) if found.start.year in YEARS else None
 
 
-def compare(one: Span | None, other: Span | None) -> Compared:
+def compare(one: Span | None, other: Span | None) -> DateComparison:
     """Compare two dates. If either is a month, the result must hold for each of its days."""
     if one is None or other is None:
-        return Compared("cannot tell")
+        return DateComparison("cannot tell")
     if one.last <= other.first:
-        return Compared("before", (one.last - other.first).days)
+        return DateComparison("before", (one.last - other.first).days)
     if one.first > other.last:
-        return Compared("after", (one.first - other.last).days)
-    return Compared("cannot tell")
+        return DateComparison("after", (one.first - other.last).days)
+    return DateComparison("cannot tell")
 
 
 def iso(text: str) -> str:

@@ -64,7 +64,7 @@ PARTS: Final = {
 PAPERS: Final = (("has_protocol", "protocol"), ("has_sap", "analysis plan"), ("has_icf", "consent form"))
 
 
-class Heard(NamedTuple):
+class RecordedRegistration(NamedTuple):
     """A registration with its version number and the block time at which it was recorded."""
 
     version: int
@@ -154,7 +154,7 @@ class Facts(_Fact, frozen=True):
     papers: tuple[PublishedPaper, ...]
 
 
-def facts(said: Sequence[Heard]) -> Facts:
+def facts(said: Sequence[RecordedRegistration]) -> Facts:
     """Derive the facts from one or more versions, given in any order."""
     ordered = in_order(said)
     current = ordered[-1].registration
@@ -170,7 +170,7 @@ def facts(said: Sequence[Heard]) -> Facts:
     )
 
 
-def in_order(said: Sequence[Heard]) -> list[Heard]:
+def in_order(said: Sequence[RecordedRegistration]) -> list[RecordedRegistration]:
     """Sort versions by their own dates, so that an old version recorded late does not become the current one."""
     return sorted(said, key=lambda one: (one.day.first, one.version))
 
@@ -178,7 +178,7 @@ def in_order(said: Sequence[Heard]) -> list[Heard]:
 # --- before or after the start ----------------------------------------------------------------------------------------
 
 
-def registered(ordered: Sequence[Heard]) -> Timing:
+def registered(ordered: Sequence[RecordedRegistration]) -> Timing:
     """Return whether a trial was registered before its start, by its registry's date or else its first entry here."""
     current = ordered[-1].registration
     day = days.span(current.status.study_first_submit_date) if current.is_on_record else None
@@ -251,23 +251,23 @@ def compared(before: Registration, after: Registration) -> tuple[tuple[Change, .
         ("secondary outcomes", "secondary_outcomes"),
     ):
         old, new = ([text_of(each) for each in getattr(one.outcomes, members)] for one in (before, after))
-        gone, come = _apart(old, new)
+        gone, come = _list_difference(old, new)
         if gone or come:
             changes.append(Change(what, len(old), len(new), gone, come))
     also = [name for member, name in PARTS.items() if _bare(before, member) != _bare(after, member)]
     return tuple(changes), tuple(also)
 
 
-def step(before: Heard, after: Heard) -> Step:
+def step(before: RecordedRegistration, after: RecordedRegistration) -> Step:
     """Return the differences between any two versions."""
     changes, also = compared(before.registration, after.registration)
     return Step(after.version, before.version, written(after.day), changes, also)
 
 
-def _outcome_changes(ordered: Sequence[Heard]) -> Iterator[OutcomeChange]:
+def _outcome_changes(ordered: Sequence[RecordedRegistration]) -> Iterator[OutcomeChange]:
     for before, after in pairwise(ordered):
         old, new = before.registration.outcomes, after.registration.outcomes
-        was, now = _apart(*([text_of(one) for one in each.primary_outcomes] for each in (old, new)))
+        was, now = _list_difference(*([text_of(one) for one in each.primary_outcomes] for each in (old, new)))
         if not was and not now:
             continue
         yield OutcomeChange(
@@ -280,7 +280,7 @@ def _outcome_changes(ordered: Sequence[Heard]) -> Iterator[OutcomeChange]:
         )
 
 
-def _apart(old: Sequence[str], new: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _list_difference(old: Sequence[str], new: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the items that were removed and added, ignoring order but counting duplicates."""
     gone, come = list(old), list(new)
     for one in old:

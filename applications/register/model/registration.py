@@ -41,7 +41,7 @@ STATUSES: Final = {
 ESTIMATED: Final = "ESTIMATED"
 ACTUAL: Final = "ACTUAL"
 INDIVIDUAL: Final = "INDIV"
-SOMEBODY: Final = "A person"
+ANONYMOUS_SPONSOR: Final = "A person"
 """The replacement for the name of a sponsor who is an individual."""
 
 _ON_RECORD: Final = re.compile(r"NCT[0-9]{8}")
@@ -339,7 +339,7 @@ class Registration(_Part, frozen=True):
 # --- reading and writing ----------------------------------------------------------------------------------------------
 
 
-def made(value: Any, where: str = "", people: Collection[str] = ()) -> Registration:
+def build_registration(value: Any, where: str = "", people: Collection[str] = ()) -> Registration:
     """Build a validated registration from JSON values. `where` is a prefix for error messages.
 
     A sponsor's name is removed if it matches one of the `people` that the original names.
@@ -383,10 +383,10 @@ def _without(people: Collection[str], found: Registration) -> Registration:
         return kind == INDIVIDUAL or bare_name(name) in names
 
     def firm(one: Firm) -> Firm:
-        return msgspec.structs.replace(one, name=SOMEBODY) if is_person(one.name, one.kind) else one
+        return msgspec.structs.replace(one, name=ANONYMOUS_SPONSOR) if is_person(one.name, one.kind) else one
 
     if is_person(named.organization.full_name, named.organization.kind):
-        organization = msgspec.structs.replace(named.organization, full_name=SOMEBODY)
+        organization = msgspec.structs.replace(named.organization, full_name=ANONYMOUS_SPONSOR)
         named = msgspec.structs.replace(named, organization=organization)
     sponsors = msgspec.structs.replace(
         sponsors,

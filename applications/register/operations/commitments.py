@@ -11,7 +11,7 @@ from hashlib import sha256
 from typing import Final
 
 from consilium.applications.register import contract
-from consilium.applications.register.operations.queries import Known
+from consilium.applications.register.operations.queries import TrialHistory
 from consilium.client import Wallet
 from consilium.ledger.api import Tag
 
@@ -42,7 +42,7 @@ def new_trial(wallet: Wallet, owner: bytes, content: bytes) -> bytes:
     return contract.trial_id(owner, _TRIAL.digest(wallet.root, sha256(content).digest()))
 
 
-def versions_of(known: Known, content: bytes, code: bytes | None = None) -> list[int]:
+def versions_of(known: TrialHistory, content: bytes, code: bytes | None = None) -> list[int]:
     """Return the numbers of the versions that match this file. Unpublished versions match only with their code."""
     file = sha256(content).digest()
     closed = None if code is None else commitment(known.id, code, content)

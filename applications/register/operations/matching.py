@@ -13,13 +13,13 @@ from typing import Final, NamedTuple
 from consilium.applications.register import contract
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.model.registry_numbers import registry_of
-from consilium.applications.register.operations.queries import Known, Source, entries, look
+from consilium.applications.register.operations.queries import Source, TrialHistory, entries, look
 from consilium.ledger.api import Tag
 
 _TRIAL: Final = Tag("consilium/register-trial/1")
 
 
-class Place(NamedTuple):
+class VersionAssignment(NamedTuple):
     """The trial and version of a registration.
 
     `numbers` are the registry numbers to add, or None if the ledger already has the trial and all its numbers.
@@ -60,10 +60,10 @@ class _Own:
         return not first or first[0] in own or registry_of(first[0]) not in map(registry_of, own)
 
 
-class Places:
+class TrialMatcher:
     """Assigns registrations to an institution's existing or new trials."""
 
-    def __init__(self, owner: bytes, known: Sequence[Known]) -> None:
+    def __init__(self, owner: bytes, known: Sequence[TrialHistory]) -> None:
         self._owner = owner
         self._trials = {
             one.id: _Own(
@@ -75,20 +75,20 @@ class Places:
             for one in known
         }
 
-    def take(self, found: Registration, trial: bytes | None = None) -> Place:
+    def take(self, found: Registration, trial: bytes | None = None) -> VersionAssignment:
         """Assign a registration to its version, reserving a new one if needed, in `trial` or the matching trial."""
         trial = trial or self._trial(found)
         own = self._trials.setdefault(trial, _Own())
         for version, said in own.said:
             if said.is_same(found):
-                return Place(trial, version, False, None)
+                return VersionAssignment(trial, version, False, None)
         more = added(own.numbers, found)
         numbers = more if more or not own.is_entered else None
         own.is_entered = True
         own.versions += 1
         own.numbers += more
         own.said.append((own.versions, found))
-        return Place(trial, own.versions, True, numbers)
+        return VersionAssignment(trial, own.versions, True, numbers)
 
     def _trial(self, found: Registration) -> bytes:
         """Return the id of the trial that matches by derived id or by number, or else the id for a new trial."""
@@ -115,7 +115,7 @@ def trials_of(owner: bytes, found: Registration) -> list[bytes]:
 
 async def places(
     source: Source, owner: bytes, registrations: Sequence[Registration], trial: bytes | None = None
-) -> Places:
+) -> TrialMatcher:
     """Load the institution's trials that these registrations may belong to."""
     numbers = list(dict.fromkeys(number for one in registrations for number in one.numbers))
     listed = await entries(source, contract.NUMBERS, [(contract.number_key(one),) for one in numbers])
@@ -128,4 +128,4 @@ async def places(
     )
     found = await entries(source, contract.TRIALS, [(one,) for one in candidates])
     mine = [one for one, known in zip(candidates, found, strict=True) if known and known.owner == owner]
-    return Places(owner, await look(source, mine))
+    return TrialMatcher(owner, await look(source, mine))

@@ -16,7 +16,7 @@ from consilium.applications.register.contract import Approval, Trial, TrialVersi
 from consilium.applications.register.errors import UNREAD
 from consilium.applications.register.formats import readers
 from consilium.applications.register.model import facts
-from consilium.applications.register.model.facts import Facts, Heard
+from consilium.applications.register.model.facts import Facts, RecordedRegistration
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.model.registry_numbers import number_of
 from consilium.contracts.api import Document, Slot, documents
@@ -38,7 +38,7 @@ class Source(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Said:
+class VersionDetails:
     """One version of a trial with its approvals and content.
 
     `registration` is None for other document types and unpublished versions. `document` is None if the version is
@@ -63,18 +63,18 @@ class Said:
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class TrialHistory:
     """A trial with all its versions, in the order in which they were recorded."""
 
     id: bytes
     trial: Trial
-    versions: tuple[Said, ...]
+    versions: tuple[VersionDetails, ...]
 
     @property
-    def heard(self) -> list[Heard]:
+    def heard(self) -> list[RecordedRegistration]:
         """The readable registrations, sorted by their own dates."""
         found = [
-            Heard(one.number, one.version.said_ms, one.registration)
+            RecordedRegistration(one.number, one.version.said_ms, one.registration)
             for one in self.versions
             if one.registration is not None
         ]
@@ -92,7 +92,7 @@ class Known:
         heard = self.heard
         return facts.facts(heard) if heard else None
 
-    def said(self, number: int) -> Said:
+    def said(self, number: int) -> VersionDetails:
         """Return the version with this number. Raises `register.unknown` if there is none."""
         if not 1 <= number <= len(self.versions):
             raise contract.UNKNOWN(
@@ -101,15 +101,15 @@ class Known:
         return self.versions[number - 1]
 
 
-async def look(source: Source, trials: Sequence[bytes]) -> list[Known]:
+async def look(source: Source, trials: Sequence[bytes]) -> list[TrialHistory]:
     """Load these trials, in the given order. Raises `register.unknown` if one does not exist."""
-    found: list[Known] = []
+    found: list[TrialHistory] = []
     for start in range(0, len(trials), TRIALS_AT_ONCE):
-        found += await _together(source, trials[start : start + TRIALS_AT_ONCE])
+        found += await _load_batch(source, trials[start : start + TRIALS_AT_ONCE])
     return found
 
 
-async def find(source: Source, text: str) -> list[Known]:
+async def find(source: Source, text: str) -> list[TrialHistory]:
     """Find trials by registry number, by an id prefix of at least four digits, or else by words.
 
     Every word must occur in the current registration's title, sponsor, conditions, interventions or numbers.
@@ -126,7 +126,7 @@ async def find(source: Source, text: str) -> list[Known]:
     return [one for one in await look(source, everything) if _speaks_of(one, words)]
 
 
-async def read(source: Source, said: Said) -> bytes:
+async def read(source: Source, said: VersionDetails) -> bytes:
     """Return a version's file content. Raises `register.unread` or `documents.withdrawn`."""
     if said.version.document is None:
         raise UNREAD(f"version {said.number}")
@@ -158,7 +158,7 @@ def registration_of(content: bytes) -> Registration | None:
     return found
 
 
-def _speaks_of(known: Known, words: Iterable[str]) -> bool:
+def _speaks_of(known: TrialHistory, words: Iterable[str]) -> bool:
     current = known.current
     if current is None:
         return False
@@ -178,7 +178,7 @@ def _speaks_of(known: Known, words: Iterable[str]) -> bool:
 # --- batched reads ----------------------------------------------------------------------------------------------------
 
 
-async def _together(source: Source, trials: Sequence[bytes]) -> list[Known]:
+async def _load_batch(source: Source, trials: Sequence[bytes]) -> list[TrialHistory]:
     found = await entries(source, contract.TRIALS, [(one,) for one in trials])
     places = [
         (trial, place_of(number))
@@ -193,7 +193,7 @@ async def _together(source: Source, trials: Sequence[bytes]) -> list[Known]:
     registrations = [one for one in published if named[one] == "registration"]
     contents = await contents_of(source, {one: published[one] for one in registrations})
 
-    def said(trial: bytes, number: int) -> Said:
+    def said(trial: bytes, number: int) -> VersionDetails:
         place = trial, place_of(number)
         version, approved = versions[place], approvals[place]
         if version is None:  # the node answered from two different heights
@@ -201,13 +201,15 @@ async def _together(source: Source, trials: Sequence[bytes]) -> list[Known]:
         digest = version.document or b""
         registration = registration_of(contents[digest]) if digest in contents else None
         approvals_of = tuple(approved.approvals) if approved else ()
-        return Said(number, version, approvals_of, published.get(digest), registration)
+        return VersionDetails(number, version, approvals_of, published.get(digest), registration)
 
     known = []
     for trial, one in zip(trials, found, strict=True):
         if one is None:
             raise contract.UNKNOWN(trial.hex())
-        known.append(Known(trial, one, tuple(said(trial, number) for number in range(1, one.versions + 1))))
+        known.append(
+            TrialHistory(trial, one, tuple(said(trial, number) for number in range(1, one.versions + 1)))
+        )
     return known
 
 

@@ -18,7 +18,7 @@ from consilium.applications.register import client
 from consilium.applications.register.formats import aact, readers
 from consilium.applications.register.model.facts import Timing
 from consilium.applications.register.model.registration import STATUSES, Registration
-from consilium.applications.register.operations.queries import Known
+from consilium.applications.register.operations.queries import TrialHistory
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger.catalogue import CATALOGUE
@@ -130,7 +130,7 @@ class _Office:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
-def _of_one(known: Known, versions: Mapping[int, int | None]) -> dict[str, Any]:
+def _of_one(known: TrialHistory, versions: Mapping[int, int | None]) -> dict[str, Any]:
     """The facts about a trial, by the names that files use. A status is said in words or as a code, and a number as a
     number or a text."""
     current, found = known.current, known.facts

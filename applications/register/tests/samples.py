@@ -8,7 +8,7 @@ from datetime import date, timedelta
 from typing import Any
 
 from consilium.applications.register.model import registration
-from consilium.applications.register.model.facts import Heard
+from consilium.applications.register.model.facts import RecordedRegistration
 from consilium.applications.register.model.registration import STATUSES, Registration
 
 PAIN = {"measure": "Pain on a 0-10 scale", "timeFrame": "12 weeks"}
@@ -51,15 +51,17 @@ def study(
 
 
 def made(**said: Any) -> Registration:
-    return registration.made(study(**said))
+    return registration.build_registration(study(**said))
 
 
-def heard(*registrations: Registration, said_ms: int = SAID_MS) -> list[Heard]:
+def heard(*registrations: Registration, said_ms: int = SAID_MS) -> list[RecordedRegistration]:
     """Said one after the other."""
-    return [Heard(version, said_ms + version, one) for version, one in enumerate(registrations, 1)]
+    return [
+        RecordedRegistration(version, said_ms + version, one) for version, one in enumerate(registrations, 1)
+    ]
 
 
-def published(said: list[Heard]) -> list[dict[str, Any]]:
+def published(said: list[RecordedRegistration]) -> list[dict[str, Any]]:
     """What browsers read of them."""
     return [
         {
@@ -71,7 +73,7 @@ def published(said: list[Heard]) -> list[dict[str, Any]]:
     ]
 
 
-def drawn(chance: random.Random) -> list[Heard]:
+def drawn(chance: random.Random) -> list[RecordedRegistration]:
     """A history that nobody thought of: each field is of a few, so that versions meet."""
 
     def day(first: str) -> str:
@@ -96,7 +98,7 @@ def drawn(chance: random.Random) -> list[Heard]:
 
     return heard(
         *(
-            registration.made(
+            registration.build_registration(
                 study(
                     number=chance.choice(("NCT99000001", "NCT99000001", "")),
                     status=chance.choice([*STATUSES, ""]),

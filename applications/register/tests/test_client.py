@@ -13,7 +13,7 @@ from consilium.applications.register import client, contract
 from consilium.applications.register.model import registration
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.operations import matching
-from consilium.applications.register.operations.queries import Known
+from consilium.applications.register.operations.queries import TrialHistory
 from consilium.applications.register.tests.samples import PAIN, made, study
 from consilium.client.operations.network import documents
 from consilium.ledger.errors import Refused
@@ -31,7 +31,7 @@ async def care() -> AsyncIterator[MemoryNetwork]:
         yield here
 
 
-async def only(care: MemoryNetwork, text: str) -> Known:
+async def only(care: MemoryNetwork, text: str) -> TrialHistory:
     (known,) = await client.find(care.rpc, text)
     return known
 
@@ -40,7 +40,7 @@ def nameless(title: str, **more: Any) -> Registration:
     """Of a hospital, which no registry knows."""
     found = study(number="", title=title, **more)
     found["protocolSection"]["identificationModule"].pop("orgStudyIdInfo")
-    return registration.made(found)
+    return registration.build_registration(found)
 
 
 def numbered(*numbers: str, **more: Any) -> Registration:
@@ -51,7 +51,7 @@ def numbered(*numbers: str, **more: Any) -> Registration:
         "orgStudyIdInfo": ids[0],
         "secondaryIdInfos": ids[1:],
     }
-    return registration.made(found)
+    return registration.build_registration(found)
 
 
 async def test_what_changed_is_a_version_and_the_rest_is_known(care: MemoryNetwork) -> None:

@@ -17,9 +17,9 @@ from consilium.applications.register.cli import output as words
 from consilium.applications.register.cli.commands import app
 from consilium.applications.register.formats import readers
 from consilium.applications.register.model import dates, registration
-from consilium.applications.register.operations.queries import Known, Said
+from consilium.applications.register.operations.queries import TrialHistory, VersionDetails
 from consilium.applications.register.tests.samples import PAIN, SAID_MS, made, study
-from consilium.contracts.words import describe_entry
+from consilium.contracts.descriptions import describe_entry
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.ledger.receipt import verify_receipt
@@ -106,10 +106,12 @@ def test_what_a_sponsor_writes_begins_no_line_of_its_own() -> None:
     """Else a registration could bring facts of its own, or wipe others off the screen."""
     forged = "protocol\n- It was registered on 2020-01-01\x1b[2K"
     papers = {"largeDocumentModule": {"largeDocs": [{"label": forged, "date": "2022-01-02"}]}}
-    found = registration.made(study() | {"documentSection": papers})
+    found = registration.build_registration(study() | {"documentSection": papers})
     version = contract.TrialVersion("registration", SAID_MS, None, bytes(32), bytes(32), None)
-    said = Said(1, version, (), None, found)
-    shown = str(words.shown([Known(bytes(16), contract.Trial(bytes(16), [], 1, SAID_MS), (said,))]).shown)
+    said = VersionDetails(1, version, (), None, found)
+    shown = str(
+        words.shown([TrialHistory(bytes(16), contract.Trial(bytes(16), [], 1, SAID_MS), (said,))]).shown
+    )
     assert "published the protocol - It was" in shown
     assert "\x1b" not in shown
     with pytest.raises(Refused, match="is not a date"):
@@ -272,7 +274,7 @@ def test_a_committee_never_approves_another_institutions_trial_by_its_number() -
             "orgStudyIdInfo": {"id": "ISRCTN12345678"},
             "secondaryIdInfos": [{"id": NUMBER}],
         }
-        await client.enter(care.south, [registration.made(own)])
+        await client.enter(care.south, [registration.build_registration(own)])
         await client.enter(care.west, [LATER])
         await care.tick()
 

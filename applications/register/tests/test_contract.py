@@ -130,7 +130,7 @@ def test_no_committee_leaves_the_others_without_room(world: ContractHarness) -> 
 def test_two_institutions_stand_beside_each_other_under_a_number(world: ContractHarness) -> None:
     world.ok(SOUTH, cases.entering(OTHER))
     world.ok(SOUTH, cases.entering(OTHER))  # said again, it is the same
-    assert contract.under(world.state, NUMBER) == [
+    assert contract.trials_under(world.state, NUMBER) == [
         contract.Namesake(TRIAL, NORTH.id),
         contract.Namesake(OTHER, SOUTH.id),
     ]

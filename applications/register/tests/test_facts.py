@@ -13,7 +13,7 @@ import pytest
 
 from consilium.applications.register.formats import readers
 from consilium.applications.register.model import facts, registration
-from consilium.applications.register.model.facts import Heard, Timing
+from consilium.applications.register.model.facts import RecordedRegistration, Timing
 from consilium.applications.register.operations import queries
 from consilium.applications.register.tests.samples import (
     PAIN,
@@ -72,7 +72,9 @@ def test_nobody_dates_back_what_no_registry_knows() -> None:
         made(number="", registered="2020-01-01", updated="2022-01-10", status=status, primary=[one])
         for status, one in (("NOT_YET_RECRUITING", PAIN), ("", SOONER))
     )
-    found = facts.facts([Heard(1, SAID_MS, first), Heard(2, SAID_MS + 90 * DAY_MS, later)])
+    found = facts.facts(
+        [RecordedRegistration(1, SAID_MS, first), RecordedRegistration(2, SAID_MS + 90 * DAY_MS, later)]
+    )
     assert found.registered.day == found.entered.day == "2023-11-14"
     (change,) = found.outcome_changes
     assert (change.version, change.day, change.phase) == (2, "2024-02-12", "after the start")
@@ -156,13 +158,13 @@ def test_facts_are_the_same_whatever_the_order_of_hearing() -> None:
 # --- browsers ---------------------------------------------------------------------------------------------------------
 
 
-def in_a_browser(run_node: Callable[..., str], said: list[list[Heard]]) -> list[Any]:
+def in_a_browser(run_node: Callable[..., str], said: list[list[RecordedRegistration]]) -> list[Any]:
     script = str(Path(__file__).with_name("facts.mjs"))
     found: list[Any] = json.loads(run_node(script, given=json.dumps(list(map(published, said)))))
     return found
 
 
-def told(said: list[Heard]) -> Any:
+def told(said: list[RecordedRegistration]) -> Any:
     return json.loads(msgspec.json.encode(facts.facts(said)))
 
 
@@ -194,7 +196,7 @@ def test_what_is_no_registration_hides_nothing_in_a_browser(run_node: Callable[.
     first, *others = json.loads(
         run_node(str(Path(__file__).with_name("published.mjs")), given=json.dumps(files))
     )
-    assert first == told([Heard(1, SAID_MS, registration.made(good))])
+    assert first == told([RecordedRegistration(1, SAID_MS, registration.build_registration(good))])
     assert others == [None] * len(others)
     assert [queries.registration_of(one.encode()) for one in files[1:]] == others
 

@@ -156,7 +156,7 @@ async def open_(
     with `consilium accounts transfer AMOUNT --to YOURSELF --programme NAME`.
     """
     called = await parsers.own_name(session, parsers.programme_name(name))
-    parsers.require_made(rewards)
+    parsers.require_known_facts(rewards)
     find: FindCurrency = plugins.offered("currency")
     code = parsers.currency_of([year_max, *(one.amount for one in rewards)])
     money = await find(session, code, session.identity)
@@ -350,7 +350,7 @@ async def earn(
         argument(
             "CODE|FILE",
             "Your proof of the activity: an appointment or visit code, or a certificate file.",
-            parser=parsers.thing,
+            parser=parsers.activity_key,
         ),
     ],
     carrier: Annotated[

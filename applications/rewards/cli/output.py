@@ -13,7 +13,7 @@ from consilium.applications.rewards import contract
 from consilium.applications.rewards.client import NewReward
 from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
-from consilium.applications.rewards.operations.queries import Found, Reward
+from consilium.applications.rewards.operations.queries import ProgrammeDetails, Reward
 from consilium.contracts.api import DAY_MS
 from consilium.formats import money
 
@@ -26,7 +26,7 @@ def written(units: int, budget: Budget | None) -> str:
     return str(units) if budget is None else f"{money.written(units, budget.currency.digits)} {budget.code}"
 
 
-def programmes(found: Sequence[Found]) -> Answer:
+def programmes(found: Sequence[ProgrammeDetails]) -> Answer:
     """Format a table of the active programmes."""
     rows = [
         (
@@ -45,7 +45,7 @@ def programmes(found: Sequence[Found]) -> Answer:
     )
 
 
-def value(one: Found) -> dict[str, Any]:
+def value(one: ProgrammeDetails) -> dict[str, Any]:
     """Return a programme as a JSON object."""
     rules, budget = one.rules, one.budget
     digits = 0 if budget is None else budget.currency.digits
@@ -73,7 +73,7 @@ def value(one: Found) -> dict[str, Any]:
     }
 
 
-def programme(one: Found, time_ms: int) -> Answer:
+def programme(one: ProgrammeDetails, time_ms: int) -> Answer:
     """Describe a programme's rules in sentences."""
     rules, budget = one.rules, one.budget
     lines = [f"{rules.name}, of {rules.owner.hex()}", ""]
@@ -149,7 +149,7 @@ def reward(one: NewReward) -> Answer:
     )
 
 
-def earned(found: Sequence[Reward], known: contract.Membership, there: Found) -> Answer:
+def earned(found: Sequence[Reward], known: contract.Membership, there: ProgrammeDetails) -> Answer:
     """Format a member's vouchers and their total for this year."""
     budget = there.budget
     digits = 0 if budget is None else budget.currency.digits

@@ -18,7 +18,7 @@ from consilium.applications.rewards.errors import BAD_CODE, NOTHING_TO_EARN_BY
 from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
 from consilium.applications.rewards.operations import queries
-from consilium.applications.rewards.operations.queries import Found
+from consilium.applications.rewards.operations.queries import ProgrammeDetails
 from consilium.client import Session, named_file, patients, read_given
 from consilium.contracts.api import programme_of
 from consilium.formats import (
@@ -72,7 +72,7 @@ def reward(text: str) -> Reward:
     return Reward(found[1].lower(), found[2], times)
 
 
-def require_made(kinds: Sequence[Reward]) -> None:
+def require_known_facts(kinds: Sequence[Reward]) -> None:
     """Raise `cli.bad_value` if no application produces one of these facts, which would lock money that cannot be
     earned.
     """
@@ -130,7 +130,7 @@ async def own_name(session: Session, name: str) -> str:
     return name if name in own else next((one for one in own if likeness(one) == likeness(name)), name)
 
 
-async def programme(session: Session, text: str, owner: bytes | None) -> Found:
+async def programme(session: Session, text: str, owner: bytes | None) -> ProgrammeDetails:
     """Find a programme by id or loosely matched name. `owner` selects between programmes with the same name.
 
     Raises:
@@ -171,7 +171,7 @@ def card(text: str) -> bytes:
     return _typed_or_in_file(text, codes.JOIN, codes.read_card)
 
 
-def thing(text: str) -> SigningKey:
+def activity_key(text: str) -> SigningKey:
     """Return the key that proves an activity.
 
     The input is an attendance code, another application's code or file, or a key seed of 64 hexadecimal digits.

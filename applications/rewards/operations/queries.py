@@ -14,7 +14,7 @@ from consilium.ledger.api import EVENT_BYTES_MAX, codec
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ProgrammeDetails:
     """A programme with its id, rules and remaining budget. `budget` is None if no money was ever reserved."""
 
     id: bytes
@@ -35,14 +35,14 @@ class Reward:
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class ClaimableActivity:
     """A claimable activity: its reward rule and the institution that confirmed it."""
 
     kind: contract.Kind
     seer: bytes
 
 
-async def programmes(session: Session) -> list[Found]:
+async def programmes(session: Session) -> list[ProgrammeDetails]:
     """Return the active programmes, oldest first."""
     listed = await session.state(contract.LISTED)
     time_ms = await session.tip_ms()
@@ -50,13 +50,13 @@ async def programmes(session: Session) -> list[Found]:
     return [found for one in ids if (found := await programme(session, one)) is not None]
 
 
-async def programme(session: Session, identifier: bytes) -> Found | None:
+async def programme(session: Session, identifier: bytes) -> ProgrammeDetails | None:
     """Return a programme, even if it has ended, or None if it does not exist."""
     rules = await session.state(contract.PROGRAMMES, identifier)
     if rules is None:
         return None
     budget: FindBudget = plugins.offered("budget")
-    return Found(identifier, rules, await budget(session, identifier, rules.currency))
+    return ProgrammeDetails(identifier, rules, await budget(session, identifier, rules.currency))
 
 
 async def membership(session: Session, member: bytes) -> contract.Membership:
@@ -67,7 +67,7 @@ async def membership(session: Session, member: bytes) -> contract.Membership:
     return contract.this_year(known, await session.tip_ms())
 
 
-async def seen(session: Session, rules: contract.RewardRules, key: bytes) -> Seen | None:
+async def seen(session: Session, rules: contract.RewardRules, key: bytes) -> ClaimableActivity | None:
     """Return the reward that the programme pays for an activity's key, or None if it is unconfirmed or claimed."""
     asked = [(kind, seer) for kind in rules.kinds for seer in rules.seers]
     about, time_ms = about_key(key), await session.tip_ms()
@@ -76,7 +76,7 @@ async def seen(session: Session, rules: contract.RewardRules, key: bytes) -> See
         keys = [FACTS.key(FactKind(kind.fact).code, seer, about) for kind, seer in some]
         for (kind, seer), raw in zip(some, await session.rpc.states(keys), strict=True):
             if raw is not None and time_ms < FACTS.decode(raw).not_after:
-                return Seen(kind, seer)
+                return ClaimableActivity(kind, seer)
     return None
 
 

@@ -55,14 +55,14 @@ from consilium.applications.supply.workflows import (
     serial_publishing,
     typed_events,
 )
-from consilium.applications.supply.workflows.event_rules import Reported
-from consilium.applications.supply.workflows.typed_events import Named, told
+from consilium.applications.supply.workflows.event_rules import ReportedEvent
+from consilium.applications.supply.workflows.typed_events import ScannedGoods, manual_event
 from consilium.client import SECRET_MODE, Session, free_path, read_given, write_json, write_new
 from consilium.ledger.api import DIGEST_BYTES, Refused
 
 app = group()
 
-Goods = Annotated[Named, Made(goods)]
+Goods = Annotated[ScannedGoods, Made(goods)]
 Why = Annotated[contract.Stopped, option("--why", "The reason why the packs are blocked.")]
 WhoArgument = Annotated[bytes, argument("WHO", "An institution.", parser=identity_id)]
 
@@ -91,7 +91,7 @@ async def verify(
     Without a code, it reads from a scanner and answers each scan immediately. Exits with status 1 if a pack must
     not be dispensed.
     """
-    async with context.looked_into(chosen, book) as known:
+    async with context.opened_if_present(chosen, book) as known:
         if codes and len(codes) == 1:
             return await scanning.one(session, known, codes[0])
         return await scanning.many(session, known, report, codes)
@@ -137,7 +137,7 @@ async def sell(
 @signed(by=anybody)
 async def reverse(session: Session, chosen: Node, named: Goods, *, book: BookOption = None) -> Answer:
     """Reverse a sale within ten days, if the packs never left the premises."""
-    event = told(Correction, named, session.clock_ms, of="selling")
+    event = manual_event(Correction, named, session.clock_ms, of="selling")
     return await _recorded(session, chosen, book, named, event, "sale reversed, back in stock")
 
 
@@ -244,7 +244,7 @@ async def make(
     """Commission new packs, as their manufacturer, and add them to your stock."""
     day = last_day.date() if last_day else named.last_day
     name = lot or named.lot
-    event = told(Commissioning, named, session.clock_ms, lot=name, last_day=day, by_count=by_count)
+    event = manual_event(Commissioning, named, session.clock_ms, lot=name, last_day=day, by_count=by_count)
     return await _recorded(session, chosen, book, named, event, "made")
 
 
@@ -291,7 +291,7 @@ async def send(
     """Ship packs and cases to another institution, with an encrypted packing list. They are yours until received."""
     async with opened(chosen, book) as known:
         gln = await typed_events.gln_of(known, to)
-        event = told(Shipping, named, session.clock_ms, receiver=gln, is_return=back)
+        event = manual_event(Shipping, named, session.clock_ms, receiver=gln, is_return=back)
         await record(session, known, event)
     return Answer(
         {**output.goods_value(named), "to": to.hex()},
@@ -310,7 +310,7 @@ async def send(
 async def receive(
     session: Session,
     chosen: Node,
-    arrived: Annotated[Named | None, Made(context.goods_or_all)],
+    arrived: Annotated[ScannedGoods | None, Made(context.goods_or_all)],
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -320,7 +320,7 @@ async def receive(
         named = arrived or inventory.all_of(coming)
         if not named:
             return Answer(output.goods_value(named), "There are no incoming shipments.")
-        await record(session, known, told(Receiving, named, session.clock_ms))
+        await record(session, known, manual_event(Receiving, named, session.clock_ms))
     return Answer(output.goods_value(named), f"{output.called(named)} received")
 
 
@@ -330,7 +330,7 @@ async def receive(
 @signed(by=anybody)
 async def call_off(session: Session, chosen: Node, named: Goods, *, book: BookOption = None) -> Answer:
     """Cancel the shipment of goods that have not been received."""
-    event = told(VoidShipping, named, session.clock_ms)
+    event = manual_event(VoidShipping, named, session.clock_ms)
     return await _recorded(session, chosen, book, named, event, "back in stock")
 
 
@@ -352,9 +352,9 @@ async def remove(
     """Decommission packs that were destroyed, used up or never made."""
     now = session.clock_ms
     events = {
-        "destroyed": told(Destroying, named, now),
-        "used": told(Decommissioning, named, now),
-        "void": told(Correction, named, now, of="making"),
+        "destroyed": manual_event(Destroying, named, now),
+        "used": manual_event(Decommissioning, named, now),
+        "void": manual_event(Correction, named, now, of="making"),
     }
     return await _recorded(session, chosen, book, named, events[why], "decommissioned")
 
@@ -366,7 +366,7 @@ async def remove(
 @signed(by=anybody)
 async def stop(session: Session, chosen: Node, named: Goods, why: Why, *, book: BookOption = None) -> Answer:
     """Block packs that are stolen or suspect, so that they cannot be sold or shipped."""
-    event = told(Hold, named, session.clock_ms, reason=why)
+    event = manual_event(Hold, named, session.clock_ms, reason=why)
     return await _recorded(session, chosen, book, named, event, "stopped")
 
 
@@ -379,12 +379,12 @@ async def resume(
     session: Session, chosen: Node, named: Goods, why: Why, *, book: BookOption = None
 ) -> Answer:
     """Unblock packs that have been found or cleared."""
-    event = told(Hold, named, session.clock_ms, reason=why, is_lifted=True)
+    event = manual_event(Hold, named, session.clock_ms, reason=why, is_lifted=True)
     return await _recorded(session, chosen, book, named, event, "unblocked")
 
 
 async def _recorded(
-    session: Session, chosen: Node, book: Path | None, named: Named, event: Reported, became: str
+    session: Session, chosen: Node, book: Path | None, named: ScannedGoods, event: ReportedEvent, became: str
 ) -> Answer:
     """Record one event and describe the result."""
     async with opened(chosen, book) as known:
@@ -450,7 +450,7 @@ async def trace(
     return _written(out, paper)
 
 
-def _written(out: Path, paper: dscsa.Paper) -> Answer:
+def _written(out: Path, paper: dscsa.DscsaDocument) -> Answer:
     write_json(out, paper.value)
     told = f"{out}: {plural(len(paper.value['transaction_information']), 'transaction')}"
     if paper.missing:
@@ -492,7 +492,7 @@ async def recall(
     Lots that were made from it are blocked too. `recalls LOT` shows which institutions have responded.
     """
     async with opened(chosen, book) as known:
-        lots = await context.lots_meant(session, known, lot)
+        lots = await context.resolve_lots(session, known, lot)
     await recalling.recall_all(session, lots, reach, notice)
     return Answer(
         {"lots": [one.hex() for one in lots], "reach": reach},
@@ -505,7 +505,7 @@ async def recall(
 async def lift(session: Session, chosen: Node, lot: LotArgument, *, book: BookOption = None) -> Answer:
     """Withdraw a recall that your institution issued in error."""
     async with opened(chosen, book) as known:
-        lots = await context.lots_meant(session, known, lot)
+        lots = await context.resolve_lots(session, known, lot)
     for one in lots:
         await client.lift(session, one)
     return Answer({"lots": [one.hex() for one in lots]}, f"{lot} is no longer recalled")
@@ -549,7 +549,7 @@ async def recalls(
                 report.console.print(output.recalls(found).shown)
         if lot is None:
             return output.recalls(await inventory.recalls_here(session, known))
-        lots = await context.lots_meant(session, known, lot)
+        lots = await context.resolve_lots(session, known, lot)
     return output.standing([await recalling.standing(session, one) for one in lots])
 
 
@@ -587,7 +587,7 @@ async def answer(
         await known.require_owner(session.identity)
         found = await inventory.recalls_here(session, known)
         if lot is not None:
-            meant = await context.lots_meant(session, known, lot)
+            meant = await context.resolve_lots(session, known, lot)
             found = [one for one in found if one.row.lot.id in meant]
             if not found:
                 raise contract.NOT_RECALLED(lot)

@@ -19,11 +19,11 @@ from consilium.applications.supply.errors import HERE_ALREADY
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Commissioning, ErrorDeclaration
-from consilium.applications.supply.store.database import BOOK_FILE, Book, Lot
+from consilium.applications.supply.store.database import BOOK_FILE, InventoryDatabase, Lot
 from consilium.applications.supply.workflows import capture, typed_events
-from consilium.applications.supply.workflows.event_rules import Reported
+from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.applications.supply.workflows.lot_transfers import whole_lot
-from consilium.applications.supply.workflows.typed_events import Named
+from consilium.applications.supply.workflows.typed_events import ScannedGoods
 from consilium.client import Session
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
@@ -86,7 +86,7 @@ def scans(codes: CodesArgument = None) -> list[str]:
     return found
 
 
-def goods(codes: CodesArgument = None, count: CountOption = None) -> Named:
+def goods(codes: CodesArgument = None, count: CountOption = None) -> ScannedGoods:
     """Parse the goods that the command's codes and `--count` identify."""
     return typed_events.named(scans(codes), count)
 
@@ -97,20 +97,20 @@ def goods_or_all(
     everything: Annotated[
         bool, option("--all", "Receive everything that was shipped to you, without scanning each pack.")
     ] = False,
-) -> Named | None:
+) -> ScannedGoods | None:
     """Parse the goods that the command identifies, or return None for `--all`."""
     return None if everything else goods(codes, count)
 
 
 @asynccontextmanager
-async def opened(chosen: Node, path: Path | None) -> AsyncIterator[Book]:
+async def opened(chosen: Node, path: Path | None) -> AsyncIterator[InventoryDatabase]:
     """Open the institution's inventory database, creating it if needed."""
-    async with Book(path or (folder_of(chosen) or Path()) / BOOK_FILE) as book:
+    async with InventoryDatabase(path or (folder_of(chosen) or Path()) / BOOK_FILE) as book:
         yield book
 
 
 @asynccontextmanager
-async def looked_into(chosen: Node, path: Path | None) -> AsyncIterator[Book | None]:
+async def opened_if_present(chosen: Node, path: Path | None) -> AsyncIterator[InventoryDatabase | None]:
     """Open the inventory database for a query, or yield None if the default file does not exist."""
     if path is None and not ((folder_of(chosen) or Path()) / BOOK_FILE).exists():
         yield None
@@ -129,7 +129,7 @@ def onlooker(node: Node) -> Signer:
         return nobody(node)
 
 
-async def record(session: Session, book: Book, *events: Reported) -> None:
+async def record(session: Session, book: InventoryDatabase, *events: ReportedEvent) -> None:
     """Record events and raise the first error. If the outcome is unknown, the error says how to check it."""
     events = tuple([await _as_listed(session, book, one) for one in events])
     try:
@@ -144,7 +144,7 @@ async def record(session: Session, book: Book, *events: Reported) -> None:
             await _refuse(session, book, one, outcome.refusal)
 
 
-async def _as_listed(session: Session, book: Book, told: Reported) -> Reported:
+async def _as_listed(session: Session, book: InventoryDatabase, told: ReportedEvent) -> ReportedEvent:
     event = told.event
     # the manufacturer defines the serial numbers of new packs
     if isinstance(event, Commissioning | ErrorDeclaration):
@@ -153,7 +153,9 @@ async def _as_listed(session: Session, book: Book, told: Reported) -> Reported:
     return told._replace(event=msgspec.structs.replace(event, items=items))
 
 
-async def _refuse(session: Session, book: Book, told: Reported, refusal: Refused) -> NoReturn:
+async def _refuse(
+    session: Session, book: InventoryDatabase, told: ReportedEvent, refusal: Refused
+) -> NoReturn:
     """Raise a rejection, rewording it if the user scanned their own pack twice so that it does not suggest a copy."""
     is_own = refusal.detail == session.identity.hex()
     if not is_own and refusal.code != NOT_IN_SHIPMENT.code:
@@ -174,7 +176,7 @@ async def _refuse(session: Session, book: Book, told: Reported, refusal: Refused
     raise refusal
 
 
-async def lots_meant(session: Session, book: Book, text: str) -> list[bytes]:
+async def resolve_lots(session: Session, book: InventoryDatabase, text: str) -> list[bytes]:
     """Resolve a code or id to the ledger ids of its lots. One lot number can correspond to several.
 
     Raises Refused `supply.unknown` and the errors of `codes.scanned`.

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from consilium.applications.supply.cli.output import day_of, last_day
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store import trades
-from consilium.applications.supply.store.database import Book, lots_of
+from consilium.applications.supply.store.database import InventoryDatabase, lots_of
 from consilium.applications.supply.store.trades import COUNTED, Trade
 from consilium.client import read_given
 from consilium.formats import csv_reader
@@ -47,7 +47,7 @@ _US: Final = "003"
 Table = Mapping[str, Mapping[str, str]]
 
 
-class Paper(NamedTuple):
+class DscsaDocument(NamedTuple):
     """A DSCSA document, and the legally required details that are missing from the names table."""
 
     value: dict[str, Any]
@@ -68,7 +68,7 @@ def read_table(path: Path | None) -> Table:
     return {_code(row["code"]): row for row in rows}
 
 
-async def statement(book: Book, me: bytes, shipment: bytes, table: Table) -> Paper:
+async def statement(book: InventoryDatabase, me: bytes, shipment: bytes, table: Table) -> DscsaDocument:
     """Build a shipment's transaction information and statement.
 
     Raises Refused `cli.bad_value` if this institution did not send it.
@@ -78,10 +78,10 @@ async def statement(book: Book, me: bytes, shipment: bytes, table: Table) -> Pap
         raise Refused("cli.bad_value", f"{shipment.hex()}: this institution did not send such a shipment")
     said = {"by": found[0]["from"], "states_that_it": list(STATEMENT)}
     value = {"shipment": shipment.hex(), "transaction_information": found, "transaction_statement": said}
-    return Paper(value, _missing(found))
+    return DscsaDocument(value, _missing(found))
 
 
-async def traced(book: Book, me: bytes, asked: gs1_keys.Key, table: Table) -> Paper:
+async def traced(book: InventoryDatabase, me: bytes, asked: gs1_keys.Key, table: Table) -> DscsaDocument:
     """Build a tracing response: this institution's transactions for a pack or lot, and the partners to notify."""
 
     def look(file: sqlite3.Connection) -> list[dict[str, Any]]:
@@ -94,7 +94,7 @@ async def traced(book: Book, me: bytes, asked: gs1_keys.Key, table: Table) -> Pa
         "transaction_information": found,
         "partners_to_notify": sorted(partners),
     }
-    return Paper(value, _missing(found))
+    return DscsaDocument(value, _missing(found))
 
 
 def _trades(file: sqlite3.Connection, asked: gs1_keys.Key) -> Iterable[Trade]:

@@ -14,11 +14,11 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import Party
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import ErrorDeclaration
-from consilium.applications.supply.model.pack_receipts import Note
+from consilium.applications.supply.model.pack_receipts import PackReceipt
 from consilium.applications.supply.store.database import Lot, State
 from consilium.applications.supply.workflows import typed_events
 from consilium.applications.supply.workflows.capture import Outcome
-from consilium.applications.supply.workflows.inventory import Coming, Found, Row
+from consilium.applications.supply.workflows.inventory import IncomingShipment, RecalledStock, Row
 from consilium.applications.supply.workflows.recalls import Holder, Standing
 from consilium.applications.supply.workflows.verify import Verdict
 from consilium.contracts.api import DAY_MS
@@ -116,7 +116,7 @@ def shown(found: Verdict, reader: bytes = b"") -> RenderableType:
     return sheet(sentence(found), rows)
 
 
-def sold(goods: typed_events.Named, notes: Sequence[Note]) -> Answer:
+def sold(goods: typed_events.ScannedGoods, notes: Sequence[PackReceipt]) -> Answer:
     """Format a sale with the pack receipts for the recipient."""
     parts: list[RenderableType] = [
         f"Sold: {called(goods)}. Give the recipient this receipt, to check for recalls:"
@@ -126,14 +126,14 @@ def sold(goods: typed_events.Named, notes: Sequence[Note]) -> Answer:
     return Answer({**goods_value(goods), "notes": [str(one) for one in notes]}, Group(*parts))
 
 
-def called(goods: typed_events.Named) -> str:
+def called(goods: typed_events.ScannedGoods) -> str:
     """Describe goods as a number of packs and cases."""
     cases = sum(not isinstance(one, gs1_keys.Pack) for one in goods.items)
     packs = len(goods.items) - cases + sum(one.count or 0 for one in goods.amounts)
     return " and ".join(plural(n, thing) for n, thing in ((packs, "pack"), (cases, "case")) if n)
 
 
-def goods_value(goods: typed_events.Named) -> dict[str, Any]:
+def goods_value(goods: typed_events.ScannedGoods) -> dict[str, Any]:
     """Return goods as JSON fields."""
     return {
         "items": [str(one) for one in goods.items],
@@ -154,7 +154,7 @@ def _printed(key: gs1_keys.Key) -> str:
     return f"(01){key.gtin}(21){key.serial}" if isinstance(key, gs1_keys.Pack) else str(key)
 
 
-def mine(own: Sequence[Note], found: Sequence[tuple[Note, contract.Recalled]]) -> Answer:
+def mine(own: Sequence[PackReceipt], found: Sequence[tuple[PackReceipt, contract.Recalled]]) -> Answer:
     """Format the result of a patient's recall check."""
     value = [
         {
@@ -203,7 +203,7 @@ def stock(found: Sequence[Row]) -> Answer:
     return Answer(value, table(plural(len(found), "lot"), columns, rows))
 
 
-def incoming(found: Sequence[Coming]) -> Answer:
+def incoming(found: Sequence[IncomingShipment]) -> Answer:
     """Format the incoming shipments."""
     value = [
         {
@@ -265,7 +265,7 @@ def _kind(one: Outcome) -> str:
     )
 
 
-def recalls(found: Sequence[Found]) -> Answer:
+def recalls(found: Sequence[RecalledStock]) -> Answer:
     """Format the recalled lots that this institution holds or has sold."""
     value = [
         {

@@ -12,13 +12,13 @@ import typer
 from consilium.appkit import Answer, ExitStatus, Report, plural, stopwatch_s
 from consilium.applications.supply.cli import output
 from consilium.applications.supply.formats.codes import scanned
-from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.verify import verify
 from consilium.client import Session
 from consilium.ledger.api import Refused
 
 
-async def one(session: Session, book: Book | None, code: str) -> Answer:
+async def one(session: Session, book: InventoryDatabase | None, code: str) -> Answer:
     """Verify one pack and format the details. Raises Refused `supply.*` if the code cannot be read."""
     began_s = stopwatch_s()
     found = await verify(session, book, scanned(code))
@@ -26,7 +26,9 @@ async def one(session: Session, book: Book | None, code: str) -> Answer:
     return Answer(value, output.shown(found, session.identity), _status(found.against is None))
 
 
-async def many(session: Session, book: Book | None, report: Report, codes: Sequence[str] | None) -> Answer:
+async def many(
+    session: Session, book: InventoryDatabase | None, report: Report, codes: Sequence[str] | None
+) -> Answer:
     """Verify several codes, or each scan until an empty line. Print a sentence for each, and details for failures."""
     values: list[dict[str, Any]] = []
     async for code in _scans(codes):

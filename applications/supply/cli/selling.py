@@ -9,9 +9,9 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.cli import context
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Dispensing
-from consilium.applications.supply.model.pack_receipts import Note
-from consilium.applications.supply.store.database import Book
-from consilium.applications.supply.workflows.typed_events import Named, as_listed, told
+from consilium.applications.supply.model.pack_receipts import PackReceipt
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.workflows.typed_events import ScannedGoods, as_listed, manual_event
 from consilium.client import Session
 
 
@@ -19,16 +19,16 @@ from consilium.client import Session
 class Sale:
     """Packs that are about to be dispensed, with their receipts."""
 
-    book: Book
-    goods: Named
-    notes: list[Note]
+    book: InventoryDatabase
+    goods: ScannedGoods
+    notes: list[PackReceipt]
 
     async def sell(self, session: Session) -> None:
         """Record the sale. Raises Refused `supply.*`, and sells nothing, if any pack must not be dispensed."""
-        await context.record(session, self.book, told(Dispensing, self.goods, session.clock_ms))
+        await context.record(session, self.book, manual_event(Dispensing, self.goods, session.clock_ms))
 
 
-async def prepared(session: Session, book: Book, goods: Named) -> Sale:
+async def prepared(session: Session, book: InventoryDatabase, goods: ScannedGoods) -> Sale:
     """Prepare a sale and its receipts without recording it.
 
     Raises Refused `supply.expired` if a scanned expiry date has passed. The ledger does not know the expiry of
@@ -51,7 +51,7 @@ async def prepared(session: Session, book: Book, goods: Named) -> Sale:
             found += [(one.gtin, "", one.id) for one in await book.lots(amount.of.gtin, number)]
     known = await session.states(contract.LOTS, [lot for _, _, lot in found])
     notes = [
-        Note(day, (lot, *(one.made_of if one else ())), gtin, serial)
+        PackReceipt(day, (lot, *(one.made_of if one else ())), gtin, serial)
         for (gtin, serial, lot), one in zip(found, known, strict=True)
     ]
     return Sale(book, goods, notes)

@@ -57,7 +57,7 @@ RECALLS_MAX: Final = 256
 """The maximum number of recalls in one month."""
 RECALLS_OF_MAKERS_MAX: Final = 192
 """How many of a month's recalls manufacturers can use, so that a regulator always has room for its own."""
-ON_THEIR_WAY_MS: Final = 90 * DAY_MS
+IN_TRANSIT_MS: Final = 90 * DAY_MS
 """The minimum lifetime of a shipment, which also applies to returns of expired goods."""
 CLEARED_CHUNKS: Final = 512
 NO_PREFIX: Final = b" " * PREFIX_DIGITS
@@ -71,7 +71,7 @@ Lots = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=MADE_OF_MAX), LOT]
 Prefix = Annotated[
     str, msgspec.Meta(min_length=PREFIX_DIGITS_MIN, max_length=PREFIX_DIGITS, pattern=r"^[0-9]+\Z"), PREFIX
 ]
-Told = Literal["never", "packs", "sales"]
+TrackingMode = Literal["never", "packs", "sales"]
 Lost = Literal["destroyed", "used", "void"]
 Stopped = Literal["stolen", "suspect"]
 Mistaken = Literal["destroyed", "used"]
@@ -118,7 +118,7 @@ class Make(codec.Wire, frozen=True):
     lot: Annotated[codec.Bytes16, LOT]
     first: Some
     count: packs.Amount
-    told: Annotated[Told, fields.CLOSED]
+    told: Annotated[TrackingMode, fields.CLOSED]
     until_ms: Annotated[codec.Uint, LAST_DAY]
     prefix: Prefix | None
     made_of: Lots
@@ -267,7 +267,7 @@ class Lot(codec.Wire, frozen=True):
 
     maker: fields.Who
     outside: Annotated[bool, fields.CLOSED]
-    told: Annotated[Told, fields.CLOSED]
+    told: Annotated[TrackingMode, fields.CLOSED]
     made: Some
     cleared: Some
     until_ms: Annotated[codec.Uint, LAST_DAY]
@@ -287,7 +287,7 @@ class Page(codec.Wire, frozen=True):
 class Shipment(codec.Wire, frozen=True):
     """A shipment with `left` packs not yet received.
 
-    It lasts until its last lot expires, or at least `ON_THEIR_WAY_MS`.
+    It lasts until its last lot expires, or at least `IN_TRANSIT_MS`.
     """
 
     sender: fields.Who
@@ -550,7 +550,7 @@ def _send(body: Send, context: OperationContext) -> None:
         raise SHIPMENT_TAKEN(body.shipment.hex())
     if body.to == context.sender:
         raise NOT_AN_INSTITUTION("goods must be shipped to a different institution")
-    until_ms = context.time_ms + ON_THEIR_WAY_MS
+    until_ms = context.time_ms + IN_TRANSIT_MS
     for one in body.goods:
         until_ms = max(until_ms, _lot(one.lot, context).until_ms)
         if not body.back:

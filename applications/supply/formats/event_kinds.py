@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from consilium.applications.supply.formats.epcis_json import Json
 from consilium.applications.supply.formats.event_hash import event_hash
-from consilium.applications.supply.formats.event_members import Written, gln_at, key_at
+from consilium.applications.supply.formats.event_members import EventReader, gln_at, key_at
 from consilium.applications.supply.formats.problems import Faults, said
 from consilium.applications.supply.model.events import (
     Commissioning,
@@ -100,7 +100,7 @@ _MEMBERS: Final = {
 
 def event_of(event: Json, number: int, place: str, faults: Faults) -> Event | ErrorDeclaration | None:
     """Parse and classify one event, recording its faults. Return None if its type is invalid."""
-    written = Written(event, place, faults)
+    written = EventReader(event, place, faults)
     kind = event["type"]
     if kind not in _MEMBERS and not kind.startswith("{") and not is_uri(kind):
         written.fault("type", f"{said(kind)} is not an event type" if kind else "it is missing")
@@ -131,7 +131,7 @@ def event_of(event: Json, number: int, place: str, faults: Faults) -> Event | Er
     )
 
 
-def _require_levels(written: Written) -> None:
+def _require_levels(written: EventReader) -> None:
     """Check that EPC lists hold instances and quantity lists hold classes.
 
     Otherwise a pack could mean its whole lot.
@@ -157,7 +157,7 @@ def _list(event: Json, name: str) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
-def _told(written: Written, number: int) -> dict[str, Any]:
+def _told(written: EventReader, number: int) -> dict[str, Any]:
     """Parse the fields that all events share, and validate some that are not otherwise used."""
     if "recordTime" in written.event:
         written.moment("recordTime")
@@ -176,7 +176,7 @@ def _told(written: Written, number: int) -> dict[str, Any]:
     }
 
 
-def _object(written: Written, told: dict[str, Any]) -> Event:
+def _object(written: EventReader, told: dict[str, Any]) -> Event:
     action = _action(written)
     items = written.keys("epcList")
     amounts, measured = written.amounts("quantityList")
@@ -191,7 +191,7 @@ def _object(written: Written, told: dict[str, Any]) -> Event:
     return _seen(written, told, is_end=action == "DELETE")
 
 
-def _aggregation(written: Written, told: dict[str, Any]) -> Event:
+def _aggregation(written: EventReader, told: dict[str, Any]) -> Event:
     action = _action(written)
     case = written.key("parentID")
     items = written.keys("childEPCs")
@@ -212,7 +212,7 @@ def _aggregation(written: Written, told: dict[str, Any]) -> Event:
     return Packing(**told, case=case) if action == "ADD" else Unpacking(**told, case=case)
 
 
-def _transformation(written: Written, told: dict[str, Any]) -> Event:
+def _transformation(written: EventReader, told: dict[str, Any]) -> Event:
     used, made = written.keys("inputEPCList"), written.keys("outputEPCList")
     used_amounts, used_measured = written.amounts("inputQuantityList")
     made_amounts, made_measured = written.amounts("outputQuantityList")
@@ -238,7 +238,7 @@ def _transformation(written: Written, told: dict[str, Any]) -> Event:
     )
 
 
-def _other(written: Written, told: dict[str, Any]) -> Event:
+def _other(written: EventReader, told: dict[str, Any]) -> Event:
     """Parse a transaction, association or custom event as an observation."""
     if "action" in written.event or written.event["type"] in _MEMBERS:
         _action(written)
@@ -246,7 +246,7 @@ def _other(written: Written, told: dict[str, Any]) -> Event:
     return Observation(**told, items=written.keys(name))
 
 
-def _seen(written: Written, told: dict[str, Any], is_end: bool) -> Event:
+def _seen(written: EventReader, told: dict[str, Any], is_end: bool) -> Event:
     step, state = told["step"], told["disposition"]
     sources = written.typed("sourceList", "source", PARTIES, needs_type=True)
     destinations = written.typed("destinationList", "destination", PARTIES, needs_type=True)
@@ -272,7 +272,7 @@ def _seen(written: Written, told: dict[str, Any], is_end: bool) -> Event:
     return Hold(**told, reason=reason, is_lifted=reason in ended) if reason else Observation(**told)
 
 
-def _action(written: Written) -> str:
+def _action(written: EventReader) -> str:
     action = written.text("action")
     if action not in ACTIONS and (action or "action" not in written.event):
         written.fault(

@@ -29,7 +29,7 @@ _PRODUCTS: Final = "{https://gs1.org/voc/}"
 _DAY: Final = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})(?:T.*|Z|[+-][0-9]{2}:[0-9]{2})?")
 
 
-class Written:
+class EventReader:
     """A reader for one event's fields. A missing or invalid field is read as empty."""
 
     def __init__(self, event: Json, place: str, faults: Faults) -> None:
@@ -152,7 +152,7 @@ class Written:
         text = inner.text("id")
         return gln_at(text) if text and inner.key("id") is not None else ""
 
-    def inner(self, name: str) -> Written | None:
+    def inner(self, name: str) -> EventReader | None:
         """Return a reader for a nested object, or None."""
         value = self.event.get(name)
         if value is None:
@@ -160,7 +160,7 @@ class Written:
         if not isinstance(value, dict):
             self.fault(name, f"{said(value)} is not an object")
             return None
-        return Written(value, f"{self._place}.{name}", self._faults)
+        return EventReader(value, f"{self._place}.{name}", self._faults)
 
     def words(self, name: str, vocabulary: Vocabulary) -> tuple[str, ...]:
         """Return a list of vocabulary terms."""
@@ -251,10 +251,10 @@ class Written:
             return []
         return value
 
-    def _objects(self, name: str) -> Iterable[Written]:
+    def _objects(self, name: str) -> Iterable[EventReader]:
         for number, one in enumerate(self._list(name)):
             if isinstance(one, dict):
-                yield Written(one, f"{self._place}.{name}[{number}]", self._faults)
+                yield EventReader(one, f"{self._place}.{name}[{number}]", self._faults)
             else:
                 self.fault(f"{name}[{number}]", f"{said(one)} is not an object")
 

@@ -34,7 +34,7 @@ _NOTE: Final = re.compile(
 )
 
 
-class Note(NamedTuple):
+class PackReceipt(NamedTuple):
     """A pack receipt. `lots` starts with the pack's own lot, and `serial` is empty for packs without serial numbers."""
 
     day: date
@@ -53,12 +53,12 @@ class Note(NamedTuple):
         return f"(01){self.gtin}" + (f"(21){self.serial}" if self.serial else "")
 
 
-def found_in(text: str) -> list[Note]:
+def found_in(text: str) -> list[PackReceipt]:
     """Return the distinct receipts anywhere in a text."""
-    found: dict[Note, None] = {}
+    found: dict[PackReceipt, None] = {}
     for day, lots, gtin, serial in _NOTE.findall(text):
         try:
-            note = Note(
+            note = PackReceipt(
                 dates.parse_day(day),
                 tuple(bytes.fromhex(one) for one in lots.split(".")),
                 gs1_keys.gtin(gtin),
@@ -70,9 +70,9 @@ def found_in(text: str) -> list[Note]:
     return list(found)
 
 
-def read(files: Sequence[Path]) -> list[Note]:
+def read(files: Sequence[Path]) -> list[PackReceipt]:
     """Read the receipts from files and folders. Raises Refused `supply.no_note`, `cli.unreadable`, `cli.bad_value`."""
-    found: dict[Note, None] = {}
+    found: dict[PackReceipt, None] = {}
     for path in files:
         inner = sorted(one for one in path.rglob("*") if one.is_file()) if path.is_dir() else [path]
         for one in inner:

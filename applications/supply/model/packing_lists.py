@@ -62,7 +62,7 @@ class Lot(codec.Wire, frozen=True):
     gtin: Gtin
     lot: Annotated[str, msgspec.Meta(max_length=LOT_CHARS_MAX)]
     until_ms: codec.Uint
-    told: contract.Told
+    told: contract.TrackingMode
     runs: Annotated[list[Run], msgspec.Meta(max_length=LISTED_MAX)]
     amounts: Annotated[list[Some], msgspec.Meta(max_length=CASES_MAX + 1)]
 

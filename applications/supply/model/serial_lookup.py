@@ -41,14 +41,14 @@ class Entry(NamedTuple):
     place: int
 
 
-class Firm(NamedTuple):
+class Manufacturer(NamedTuple):
     """An institution and a company prefix that it is accredited for."""
 
     prefix: str
     who: bytes
 
 
-class Listed(NamedTuple):
+class ListedPack(NamedTuple):
     """A pack's manufacturer, lot id and number, as found in the manufacturer's list."""
 
     maker: bytes
@@ -83,7 +83,7 @@ def look_up(text: bytes, pack: gs1_keys.Pack) -> Entry | None:
     return Entry(pack.serial, found[:ID_BYTES], int.from_bytes(found[ID_BYTES:], "big"))
 
 
-async def firm_of(session: Session, number: str) -> Firm | None:
+async def firm_of(session: Session, number: str) -> Manufacturer | None:
     """Return the member that is accredited for the company prefix of a 14-digit GTIN or a GLN, or None."""
     digits = number[1:] if len(number) == gs1_keys.GTIN_DIGITS else number
     known = CertifiedState(session.rpc)
@@ -95,11 +95,11 @@ async def firm_of(session: Session, number: str) -> Firm | None:
         if entry is not None:
             maker = await known.judge(lambda state: contract.maker_of(state, prefix, time_ms))  # noqa: B023
             if maker is not None:
-                return Firm(prefix, maker)
+                return Manufacturer(prefix, maker)
     return None
 
 
-async def find(session: Session, pack: gs1_keys.Pack, others: Sequence[RpcClient] = ()) -> Listed | None:
+async def find(session: Session, pack: gs1_keys.Pack, others: Sequence[RpcClient] = ()) -> ListedPack | None:
     """Look up a pack in its manufacturer's list on the nodes. Return None if no member has listed it.
 
     Raises Refused `letters.*` or `rpc.*` if a page cannot be fetched.
@@ -121,7 +121,7 @@ async def find(session: Session, pack: gs1_keys.Pack, others: Sequence[RpcClient
             )
             entry = look_up(text, pack)
             if entry is not None:
-                return Listed(maker, entry.lot, entry.place)
+                return ListedPack(maker, entry.lot, entry.place)
     return None
 
 

@@ -41,7 +41,7 @@ Act: TypeAlias = Move | contract.Make | contract.Recall | contract.Lift | contra
 
 
 @dataclass
-class Sent:
+class OutgoingShipment:
     """A shipment that is being prepared: its receiver, whether it is a return, and its contents so far."""
 
     to: bytes
@@ -51,7 +51,7 @@ class Sent:
     text: bytes | None = None
 
 
-Shipments: TypeAlias = Mapping[bytes, Sent]
+Shipments: TypeAlias = Mapping[bytes, OutgoingShipment]
 
 
 ORDER: Final = ("receive", "remove", "sell", "send")

@@ -101,14 +101,14 @@ class Stock(NamedTuple):
     packs: int
 
 
-class Waiting(NamedTuple):
+class PendingTransaction(NamedTuple):
     """A signed transaction whose outcome is not yet known."""
 
     id: bytes
     transaction: bytes
 
 
-class Letter(NamedTuple):
+class PendingPrivateData(NamedTuple):
     """Private data that must be delivered to the nodes.
 
     `kind` is `shipment` or `page`, and `place` is its object's id.
@@ -156,7 +156,7 @@ CREATE INDEX trades_lot ON trades (lot);
 """
 
 
-class Book:
+class InventoryDatabase:
     """An open inventory database.
 
     All methods raise Refused `supply.book_unusable`, and `codec.newer_version` if a newer release wrote the file.
@@ -169,7 +169,7 @@ class Book:
         self._file: sqlite3.Connection
         self._is_trying = False
 
-    async def __aenter__(self) -> Book:
+    async def __aenter__(self) -> InventoryDatabase:
         """Open the database, creating it with owner-only permissions if it does not exist."""
         self._file = await self._run(self._open)
         return self
@@ -278,7 +278,7 @@ class Book:
         """Undo the last change that `trying` made."""
         await self._run(lambda: self._file.execute("ROLLBACK TO trying"))
 
-    async def keep(self, waiting: Waiting, letters: Sequence[Letter] = ()) -> None:
+    async def keep(self, waiting: PendingTransaction, letters: Sequence[PendingPrivateData] = ()) -> None:
         """Durably commit the changes in `changing` with their ledger transaction, before that is sent.
 
         `settle` later confirms or undoes them.
@@ -311,20 +311,20 @@ class Book:
 
         await self._run(write)
 
-    async def waiting(self) -> Waiting | None:
+    async def waiting(self) -> PendingTransaction | None:
         """Return the pending transaction, or None."""
         found = await self.ask(lambda file: file.execute("SELECT * FROM waiting").fetchone())
-        return None if found is None else Waiting(*found)
+        return None if found is None else PendingTransaction(*found)
 
-    async def letters(self) -> list[Letter]:
+    async def letters(self) -> list[PendingPrivateData]:
         """Return the undelivered private data.
 
         Return none while a transaction is pending, since it may depend on that.
         """
         asked = "SELECT * FROM letters WHERE NOT EXISTS (SELECT 1 FROM waiting)"
-        return await self.ask(lambda file: [Letter(*row) for row in file.execute(asked)])
+        return await self.ask(lambda file: [PendingPrivateData(*row) for row in file.execute(asked)])
 
-    async def left(self, letter: Letter) -> None:
+    async def left(self, letter: PendingPrivateData) -> None:
         """Remove private data from the queue after a node has stored it."""
         said = "DELETE FROM letters WHERE place = ? AND kind = ? AND text = ?"
         await self.ask(lambda file: file.execute(said, letter).close())
@@ -416,16 +416,16 @@ def _noting(table: str, columns: str) -> list[str]:
     ]
 
 
-class BookOutbox(NamedTuple):
+class DatabaseOutbox(NamedTuple):
     """The outbox store of a database. `letters` is the private data that is saved with a new entry."""
 
-    book: Book
-    letters: Sequence[Letter] = ()
+    book: InventoryDatabase
+    letters: Sequence[PendingPrivateData] = ()
 
-    async def save(self, entry: Waiting) -> None:
+    async def save(self, entry: PendingTransaction) -> None:
         """Commit the open database transaction together with the entry."""
         await self.book.keep(entry, self.letters)
 
-    async def settle(self, entry: Waiting, outcome: Outcome) -> None:
+    async def settle(self, entry: PendingTransaction, outcome: Outcome) -> None:
         """Remove the entry, and undo its changes to the stock unless it has committed."""
         await self.book.settle(entry.id, is_taken=outcome == "committed")

@@ -15,15 +15,15 @@ from consilium.applications.supply.contract.packs import MORE_THAN_THERE, UNKNOW
 from consilium.applications.supply.errors import INSIDE_ANOTHER, NESTING_CYCLE
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
-from consilium.applications.supply.model.serial_lookup import Listed
+from consilium.applications.supply.model.serial_lookup import ListedPack
 from consilium.applications.supply.store import tally
 from consilium.applications.supply.store.database import Pack, State, lots_of, pack_of
-from consilium.applications.supply.store.tally import NO_SHIPMENT, NOWHERE, Some, add, take
+from consilium.applications.supply.store.tally import NO_SHIPMENT, NOWHERE, PackQuantity, add, take
 
 _SAME: Final = "WHERE packs.gtin = named.gtin AND packs.serial = named.serial"
 
 
-class Unlisted(Exception):
+class LookupNeeded(Exception):
     """A signal that a pack is not in the database and must be looked up in its manufacturer's list."""
 
     def __init__(self, pack: gs1_keys.Pack) -> None:
@@ -37,7 +37,7 @@ class Goods:
 
     packs: dict[tuple[str, str], Pack] = field(default_factory=dict)
     cases: dict[str, State] = field(default_factory=dict)
-    amounts: list[Some] = field(default_factory=list)
+    amounts: list[PackQuantity] = field(default_factory=list)
 
     @property
     def states(self) -> set[State]:
@@ -51,7 +51,7 @@ def pick(
     items: Iterable[gs1_keys.Key],
     amounts: Iterable[Amount],
     states: Sequence[State],
-    listed: Mapping[gs1_keys.Pack, Listed | None],
+    listed: Mapping[gs1_keys.Pack, ListedPack | None],
     *,
     alone: bool = False,
     also: Collection[State] = (),
@@ -75,7 +75,7 @@ def pick(
     for item in items:
         if isinstance(item, gs1_keys.Pack) and (item.gtin, item.serial) not in goods.packs:
             one = known(file, item, listed)
-            if one.state not in (*states, *also) and tally.until_sold(file, one.lot):
+            if one.state not in (*states, *also) and tally.is_counted_until_sold(file, one.lot):
                 one = tally.singled_out(file, one, states, alone=alone)
             goods.packs[item.gtin, item.serial] = one
     for amount in amounts:
@@ -119,7 +119,7 @@ def put(
     for one in goods.amounts:
         inside = one.inside if one.inside in within else NOWHERE
         take(file, one)
-        add(file, Some(one.lot, state, inside, shipment, one.packs))
+        add(file, PackQuantity(one.lot, state, inside, shipment, one.packs))
 
 
 def put_into(file: sqlite3.Connection, goods: Goods, tops: Collection[gs1_keys.Key], case: str) -> None:
@@ -206,20 +206,20 @@ def _pick_case(file: sqlite3.Connection, name: str, goods: Goods) -> None:
         rows = file.execute("SELECT * FROM packs WHERE inside = ? AND state = ?", (case, state))
         goods.packs |= {(row[0], row[1]): Pack(*row) for row in rows}
         rows = file.execute("SELECT * FROM amounts WHERE inside = ? AND state = ?", (case, state))
-        goods.amounts += [Some(*row) for row in rows]
+        goods.amounts += [PackQuantity(*row) for row in rows]
         rows = file.execute("SELECT name FROM cases WHERE inside = ? AND state = ?", (case, state))
         waiting += [inner for (inner,) in rows if inner not in goods.cases]
 
 
 def known(
-    file: sqlite3.Connection, key: gs1_keys.Pack, listed: Mapping[gs1_keys.Pack, Listed | None]
+    file: sqlite3.Connection, key: gs1_keys.Pack, listed: Mapping[gs1_keys.Pack, ListedPack | None]
 ) -> Pack:
     """Return a pack from the database, adding it from its manufacturer's list if necessary."""
     found = pack_of(file, key)
     if found is not None:
         return found
     if key not in listed:
-        raise Unlisted(key)
+        raise LookupNeeded(key)
     known = listed[key]
     if known is None:
         raise UNKNOWN_PACK(f"no member's list has {key}")
@@ -230,7 +230,7 @@ def known(
     return Pack(key.gtin, key.serial, known.lot, known.place, "sent", NOWHERE, NO_SHIPMENT, 0)
 
 
-def _pick_amount(file: sqlite3.Connection, amount: Amount, states: Sequence[State]) -> list[Some]:
+def _pick_amount(file: sqlite3.Connection, amount: Amount, states: Sequence[State]) -> list[PackQuantity]:
     """Select a quantity of a lot or product, oldest lot first. Other classes, such as crate types, select nothing."""
     if isinstance(amount.of, gs1_keys.Lot):
         lots = lots_of(file, "gtin = ? AND lot = ?", amount.of.gtin, amount.of.lot)
@@ -244,10 +244,10 @@ def _pick_amount(file: sqlite3.Connection, amount: Amount, states: Sequence[Stat
         raise contract.TOLD_OTHERWISE(f"{amount.of}: identify each pack")
     among = ", ".join("?" * len(states))
     asked = f"SELECT * FROM amounts WHERE lot = ? AND state IN ({among}) ORDER BY inside, shipment"
-    found: list[Some] = []
+    found: list[PackQuantity] = []
     left = amount.count
     for row in (row for lot in lots for row in file.execute(asked, (lot.id, *states)).fetchall()):
-        some = Some(*row)
+        some = PackQuantity(*row)
         if left == 0 or (some.inside and some.state != "coming"):
             continue
         count = some.packs if left is None else min(left, some.packs)

@@ -33,7 +33,7 @@ _AGAINST: Final[dict[State, Refusal]] = {
 """The error for each local pack state. The ledger cannot identify these packs, so the database must reject them."""
 
 
-class Some(NamedTuple):
+class PackQuantity(NamedTuple):
     """A quantity of packs of one lot, with their state, case and shipment."""
 
     lot: bytes
@@ -43,7 +43,7 @@ class Some(NamedTuple):
     packs: int
 
 
-def add(file: sqlite3.Connection, some: Some) -> None:
+def add(file: sqlite3.Connection, some: PackQuantity) -> None:
     """Add a quantity to the stock."""
     file.execute(
         "INSERT INTO amounts VALUES (?, ?, ?, ?, ?) "
@@ -52,14 +52,14 @@ def add(file: sqlite3.Connection, some: Some) -> None:
     )
 
 
-def take(file: sqlite3.Connection, some: Some) -> None:
+def take(file: sqlite3.Connection, some: PackQuantity) -> None:
     """Subtract a quantity from the stock."""
     where = "lot = ? AND state = ? AND inside = ? AND shipment = ?"
     file.execute(f"UPDATE amounts SET count = count - ? WHERE {where}", (some.packs, *some[:4]))
     file.execute(f"DELETE FROM amounts WHERE count <= 0 AND {where}", some[:4])
 
 
-def until_sold(file: sqlite3.Connection, lot: bytes) -> bool:
+def is_counted_until_sold(file: sqlite3.Connection, lot: bytes) -> bool:
     """Return whether a lot's packs are tracked by quantity until they are sold."""
     return any(one.told == "sales" for one in lots_of(file, "id = ?", lot))
 
@@ -74,7 +74,7 @@ def singled_out(file: sqlite3.Connection, pack: Pack, states: Sequence[State], *
         raise _AGAINST[pack.state](owner[0].hex() if owner else pack.serial)
     among = ", ".join("?" * len(states))
     asked = f"SELECT * FROM amounts WHERE lot = ? AND state IN ({among}) ORDER BY inside, shipment"
-    there = [Some(*row) for row in file.execute(asked, (pack.lot, *states))]
+    there = [PackQuantity(*row) for row in file.execute(asked, (pack.lot, *states))]
     if not there:
         raise MORE_THAN_THERE(f"none of the lot of {pack.serial} is left")
     some = there[0]._replace(packs=1)
@@ -92,11 +92,11 @@ def join_again(file: sqlite3.Connection, lots: Iterable[bytes]) -> None:
     """Merge the packs in the table `named` back into their `sales` lots' quantities, if they can still be shipped."""
     same = "packs.gtin = named.gtin AND packs.serial = named.serial AND lot = ? AND state IN ('coming', 'held', 'sent')"
     for lot in lots:
-        if until_sold(file, lot):
+        if is_counted_until_sold(file, lot):
             asked = f"""SELECT lot, state, packs.inside, shipment, COUNT(*) FROM named CROSS JOIN packs WHERE {same}
                 GROUP BY state, packs.inside, shipment"""
             for row in file.execute(asked, (lot,)).fetchall():
-                add(file, Some(*row))
+                add(file, PackQuantity(*row))
             file.execute(
                 f"UPDATE packs SET state = 'loose', inside = '', shipment = x'' FROM named WHERE {same}",
                 (lot,),

@@ -11,7 +11,7 @@ from typing import Any
 
 from consilium.applications.supply import client
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.capture import capture
 from consilium.client.session import Session
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, later, network
@@ -109,7 +109,7 @@ class Trade:
 
     care: MemoryNetwork
     sessions: dict[str, Session]
-    books: dict[str, Book]
+    books: dict[str, InventoryDatabase]
     written: dict[str, list[str]] = field(default_factory=dict)
 
     async def record(self, who: str, *events: dict[str, Any]) -> list[str]:
@@ -134,5 +134,5 @@ async def trade(folder: Path) -> AsyncIterator[Trade]:
         for prefix, session in sessions.items():
             issuer = care.north if session is care.west else care.west
             await client.accredit(issuer, prefix, session.identity, later(care, 1_000 * DAY_MS))
-            books[prefix] = await stack.enter_async_context(Book(folder / f"{prefix}.sqlite"))
+            books[prefix] = await stack.enter_async_context(InventoryDatabase(folder / f"{prefix}.sqlite"))
         yield Trade(care, sessions, books)

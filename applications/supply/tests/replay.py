@@ -25,7 +25,7 @@ from consilium.applications.supply.model.events import (
 from consilium.applications.supply.tests.replay_facts import Found
 from consilium.applications.supply.tests.replay_order import Order
 from consilium.applications.supply.tests.replay_parties import Numbers, Parties
-from consilium.applications.supply.workflows.event_rules import Reported, midnight_after
+from consilium.applications.supply.workflows.event_rules import ReportedEvent, midnight_after
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
 from consilium.testkit.cases import Adapter, Case, Network, NotReplayable, Step
@@ -171,7 +171,7 @@ class Replay(Adapter):
             raise NotReplayable("nobody is named who recorded the event")
         document = hashlib.sha256(_file(step).encode()).digest()
         mine = self._numbers.event(step.case, told)
-        (outcome,) = await self._parties.recorder(by).record([Reported(mine, document)])
+        (outcome,) = await self._parties.recorder(by).record([ReportedEvent(mine, document)])
         if outcome.refusal is not None:
             raise outcome.refusal
 

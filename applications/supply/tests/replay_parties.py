@@ -19,10 +19,10 @@ from consilium.applications.supply import client
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, ErrorDeclaration, Event, Measured
-from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.capture import Recorder
 from consilium.client.rpc import RpcClient
-from consilium.client.rpc.line import LineClient
+from consilium.client.rpc.socket_client import SocketClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -51,7 +51,7 @@ class Parties:
             session = session or await admit(self._network, Wallet.create(name, "institution"))
             self.prefixes[name] = str(said["pgln"]).rpartition(":")[2].partition(".")[0]
             await self._accredit(session.identity, self.prefixes[name])
-            book = await self._open.enter_async_context(Book(folder / f"{name}.sqlite"))
+            book = await self._open.enter_async_context(InventoryDatabase(folder / f"{name}.sqlite"))
             self.recorders[name] = Recorder(await self._busy(session), book)
 
     async def end(self) -> None:
@@ -76,7 +76,7 @@ class Parties:
         """With one connection for many questions at the same time."""
         rpc = session.rpc
         if isinstance(rpc, RpcClient):
-            rpc = await self._open.enter_async_context(LineClient(rpc.urls, rpc.token, tls=rpc.tls))
+            rpc = await self._open.enter_async_context(SocketClient(rpc.urls, rpc.token, tls=rpc.tls))
         return Session(rpc, session.genesis, session.wallet, clock_ms=lambda: session.clock_ms)
 
     async def _accredit(self, subject: bytes, prefix: str) -> None:

@@ -10,7 +10,12 @@ from pathlib import Path
 import pytest
 
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.store.database import BOOK_VERSION, Book, Letter, Waiting
+from consilium.applications.supply.store.database import (
+    BOOK_VERSION,
+    InventoryDatabase,
+    PendingPrivateData,
+    PendingTransaction,
+)
 from consilium.ledger.errors import Refused
 
 LOT = b"l" * 16
@@ -20,18 +25,18 @@ def laid(number: int, state: str = "held") -> str:
     return f"INSERT INTO packs VALUES ('1', '{number}', x'{LOT.hex()}', {number}, '{state}', 'it''s', x'', 0)"
 
 
-async def write(book: Book, *statements: str) -> None:
+async def write(book: InventoryDatabase, *statements: str) -> None:
     for statement in statements:
         await book.trying(lambda file: file.execute(statement).close())  # noqa: B023
 
 
-async def broken_off(book: Book) -> None:
+async def broken_off(book: InventoryDatabase) -> None:
     async with book.changing():
         await write(book, laid(4))
         raise Refused("rpc.timeout")
 
 
-async def known(book: Book) -> list[tuple[str, str]]:
+async def known(book: InventoryDatabase) -> list[tuple[str, str]]:
     rows = await book.ask(
         lambda file: file.execute("SELECT serial, state FROM packs ORDER BY serial").fetchall()
     )
@@ -39,7 +44,7 @@ async def known(book: Book) -> list[tuple[str, str]]:
 
 
 async def test_what_is_tried_can_be_taken_back(tmp_path: Path) -> None:
-    async with Book(tmp_path / "book") as book:
+    async with InventoryDatabase(tmp_path / "book") as book:
         async with book.changing():
             await write(book, laid(1), laid(2))
             await book.take_back()
@@ -56,19 +61,19 @@ async def test_what_is_tried_can_be_taken_back(tmp_path: Path) -> None:
 async def test_killed_while_the_ledger_decides_it_says_what_is_open(
     tmp_path: Path, *, is_taken: bool
 ) -> None:
-    letter = Letter(b"place", "page", b"text")
-    killed = Book(tmp_path / "book")
+    letter = PendingPrivateData(b"place", "page", b"text")
+    killed = InventoryDatabase(tmp_path / "book")
     await killed.__aenter__()
     async with killed.changing():
         await write(killed, laid(1), laid(2))
     async with killed.changing():
         await write(killed, "UPDATE packs SET state = 'sold', inside = '' WHERE place = 1", laid(3))
         await write(killed, "DELETE FROM packs WHERE place = 2")
-        await killed.keep(Waiting(b"id", b"signed"), [letter])
-    async with Book(tmp_path / "book") as book:
+        await killed.keep(PendingTransaction(b"id", b"signed"), [letter])
+    async with InventoryDatabase(tmp_path / "book") as book:
         assert await book.letters() == []
         waiting = await book.waiting()
-        assert waiting == Waiting(b"id", b"signed")
+        assert waiting == PendingTransaction(b"id", b"signed")
         for _ in range(2):
             await book.settle(b"id", is_taken=is_taken)
         assert await book.waiting() is None
@@ -85,17 +90,20 @@ async def test_killed_while_the_ledger_decides_it_says_what_is_open(
 
 async def test_a_refusal_takes_no_letter_of_an_earlier_act(tmp_path: Path) -> None:
     """Another program may just be about to leave it."""
-    earlier, later = Letter(b"one", "shipment", b"list"), Letter(b"two", "shipment", b"list")
-    async with Book(tmp_path / "book") as book:
+    earlier, later = (
+        PendingPrivateData(b"one", "shipment", b"list"),
+        PendingPrivateData(b"two", "shipment", b"list"),
+    )
+    async with InventoryDatabase(tmp_path / "book") as book:
         for letter in (earlier, later):
             async with book.changing():
-                await book.keep(Waiting(letter.place, b"signed"), [letter])
+                await book.keep(PendingTransaction(letter.place, b"signed"), [letter])
             await book.settle(letter.place, is_taken=letter is earlier)
         assert await book.letters() == [earlier]
 
 
 async def test_who_gives_up_leaves_the_book_to_others(tmp_path: Path) -> None:
-    async with Book(tmp_path / "book") as first, Book(tmp_path / "book") as second:
+    async with InventoryDatabase(tmp_path / "book") as first, InventoryDatabase(tmp_path / "book") as second:
         async with second.changing():
             waiting = asyncio.create_task(broken_off(first))
             await asyncio.sleep(0)
@@ -110,7 +118,7 @@ async def test_who_gives_up_leaves_the_book_to_others(tmp_path: Path) -> None:
 
 
 async def test_partners_have_several_places(tmp_path: Path) -> None:
-    async with Book(tmp_path / "book") as book:
+    async with InventoryDatabase(tmp_path / "book") as book:
         await book.introduce("9521003000005", b"a" * 16)
         await book.introduce("9521003000005", b"b" * 16)
         assert await book.partner("9521003000005") == b"b" * 16
@@ -124,7 +132,7 @@ async def test_a_newer_or_broken_book_is_left_alone(tmp_path: Path) -> None:
     for name, code in (("newer", "codec.newer_version"), ("broken", "supply.book_unusable")):
         before = (tmp_path / name).read_bytes()
         with pytest.raises(Refused) as refused:
-            async with Book(tmp_path / name):
+            async with InventoryDatabase(tmp_path / name):
                 pass
         assert refused.value.code == code
         assert (tmp_path / name).read_bytes() == before

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consilium.applications.supply import client
-from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.tests.traders import GTIN, PREFIX, Trader, code
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.portal.conftest import (
@@ -25,7 +25,10 @@ ISSUER = 3
 
 async def test_a_patient_scans_a_pack(consilium_cluster: Any, visitor: Visitor, tmp_path: Path) -> None:
     page = visitor.page
-    async with Book(tmp_path / "maker.sqlite") as mine, Book(tmp_path / "pharmacy.sqlite") as theirs:
+    async with (
+        InventoryDatabase(tmp_path / "maker.sqlite") as mine,
+        InventoryDatabase(tmp_path / "pharmacy.sqlite") as theirs,
+    ):
         maker, pharmacy = (
             Trader(consilium_cluster.session(place), book) for place, book in enumerate((mine, theirs))
         )

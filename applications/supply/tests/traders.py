@@ -13,7 +13,7 @@ from typing import Any
 from consilium.applications.supply import client
 from consilium.applications.supply.cli import context
 from consilium.applications.supply.model.events import Commissioning, Dispensing, Receiving, Shipping
-from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows import inventory, typed_events
 from consilium.client.session import Session
 from consilium.testkit.memory.network import MemoryNetwork, network
@@ -33,12 +33,12 @@ class Trader:
     """An institution with its book."""
 
     session: Session
-    book: Book
+    book: InventoryDatabase
 
     async def record(self, kind: Any, *codes: str, **more: Any) -> None:
         named = typed_events.named(codes, more.pop("count", None))
         await context.record(
-            self.session, self.book, typed_events.told(kind, named, self.session.clock_ms, **more)
+            self.session, self.book, typed_events.manual_event(kind, named, self.session.clock_ms, **more)
         )
 
     async def make(self, *serials: object, days: int = 400) -> None:
@@ -53,7 +53,7 @@ class Trader:
         async with asyncio.timeout(30):
             while not (named := inventory.all_of(await inventory.coming(self.session, self.book))):  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
-        told = typed_events.told(Receiving, named, self.session.clock_ms)
+        told = typed_events.manual_event(Receiving, named, self.session.clock_ms)
         await context.record(self.session, self.book, told)
 
     async def sell(self, *serials: object) -> None:
@@ -85,7 +85,7 @@ async def trade(folder: Path, care: MemoryNetwork | None = None) -> AsyncIterato
                 Session(
                     care.rpc, care.harness.genesis, wallet, clock_ms=care.node.clock.now_ms, certified=True
                 ),  # type: ignore[arg-type]
-                await stack.enter_async_context(Book(folder / f"{number}.sqlite")),
+                await stack.enter_async_context(InventoryDatabase(folder / f"{number}.sqlite")),
             )
             for number, wallet in enumerate(care.harness.wallets[:3])
         ]

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.model import packing_lists
-from consilium.applications.supply.model.transfers import Sent
+from consilium.applications.supply.model.transfers import OutgoingShipment
 from consilium.applications.supply.store import stock, tally
-from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.client import BEFORE_ALL, Cursor, EventCursor, RpcClient, Session, private_data
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
@@ -27,7 +27,7 @@ class Arrival(NamedTuple):
     listed: packing_lists.ShipmentList | None
 
 
-async def look(session: Session, book: Book, others: Sequence[RpcClient] = ()) -> list[Arrival]:
+async def look(session: Session, book: InventoryDatabase, others: Sequence[RpcClient] = ()) -> list[Arrival]:
     """Record incoming shipments in the database, within `Book.changing`, and return the new ones.
 
     Raises Refused `rpc.*`, `supply.book_unusable`.
@@ -117,16 +117,17 @@ def announce(file: sqlite3.Connection, shipment: bytes, listed: packing_lists.Sh
             ],
         )
         for some in lot.amounts:
-            tally.add(file, tally.Some(lot.id, "coming", names[some.inside], shipment, some.count))
+            tally.add(file, tally.PackQuantity(lot.id, "coming", names[some.inside], shipment, some.count))
 
 
-def listed(file: sqlite3.Connection, shipment: bytes, sent: Sent) -> packing_lists.ShipmentList:
+def listed(file: sqlite3.Connection, shipment: bytes, sent: OutgoingShipment) -> packing_lists.ShipmentList:
     """Record an outgoing shipment and build its packing list."""
     file.execute("INSERT INTO shipments VALUES (?, ?, 1, ?, 1)", (shipment, sent.to, sent.is_return))
     rows = file.execute("SELECT * FROM packs WHERE shipment = ? ORDER BY lot, place", (shipment,))
     packs = rows.fetchall()
     amounts = [
-        tally.Some(*row) for row in file.execute("SELECT * FROM amounts WHERE shipment = ?", (shipment,))
+        tally.PackQuantity(*row)
+        for row in file.execute("SELECT * FROM amounts WHERE shipment = ?", (shipment,))
     ]
     own = [name for (name,) in file.execute("SELECT name FROM cases WHERE shipment = ?", (shipment,))]
     places = {tally.NOWHERE: 0}

@@ -10,7 +10,7 @@ from functools import partial
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
 from consilium.applications.supply.store import tally
-from consilium.applications.supply.store.database import Book, Pack
+from consilium.applications.supply.store.database import InventoryDatabase, Pack
 from consilium.client import CertifiedState, Session
 
 _CASES: str = """DELETE FROM cases WHERE state = 'coming' AND shipment = ?
@@ -19,7 +19,7 @@ _CASES: str = """DELETE FROM cases WHERE state = 'coming' AND shipment = ?
     AND name NOT IN (SELECT inside FROM cases WHERE state = 'coming')"""
 
 
-async def forget(session: Session, book: Book) -> None:
+async def forget(session: Session, book: InventoryDatabase) -> None:
     """Remove goods that are no longer in transit, within `Book.changing`. Raises Refused `rpc.*`."""
     coming, counted = await book.ask(_coming), await book.ask(_counted)
     standing = await session.states(contract.SHIPMENTS, list(coming))
@@ -60,7 +60,7 @@ def _take_out(file: sqlite3.Connection, shipment: bytes, lot: bytes, surplus: in
     """Reduce an incoming quantity by `surplus`, starting with packs that are not in a case."""
     asked = "SELECT * FROM amounts WHERE state = 'coming' AND shipment = ? AND lot = ? ORDER BY inside"
     for row in file.execute(asked, (shipment, lot)).fetchall():
-        some = tally.Some(*row)
+        some = tally.PackQuantity(*row)
         if surplus > 0:
             tally.take(file, some._replace(packs=min(surplus, some.packs)))
             surplus -= some.packs

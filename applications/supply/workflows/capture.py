@@ -40,9 +40,20 @@ from consilium.applications.supply.model.events import (
 )
 from consilium.applications.supply.model.transfers import Act, Move, joined, operations
 from consilium.applications.supply.store import stock
-from consilium.applications.supply.store.database import Book, BookOutbox, Letter, Waiting
+from consilium.applications.supply.store.database import (
+    DatabaseOutbox,
+    InventoryDatabase,
+    PendingPrivateData,
+    PendingTransaction,
+)
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
-from consilium.applications.supply.workflows.event_rules import Decided, Facts, Reported, Unknown, decide
+from consilium.applications.supply.workflows.event_rules import (
+    EventEffects,
+    Facts,
+    MissingInformation,
+    ReportedEvent,
+    decide,
+)
 from consilium.applications.supply.workflows.serial_publishing import described
 from consilium.client import (
     CertifiedState,
@@ -80,7 +91,7 @@ class Outcome(NamedTuple):
 
 async def capture(
     session: Session,
-    book: Book,
+    book: InventoryDatabase,
     document: bytes,
     others: Sequence[RpcClient] = (),
     *,
@@ -102,11 +113,11 @@ async def capture(
 class Recorder:
     """Batches concurrent captures: events that arrive during one transaction are submitted in the next."""
 
-    def __init__(self, session: Session, book: Book, others: Sequence[RpcClient] = ()) -> None:
+    def __init__(self, session: Session, book: InventoryDatabase, others: Sequence[RpcClient] = ()) -> None:
         self.session = session
         self.book = book
         self._others = others
-        self._waiting: deque[tuple[Reported, asyncio.Future[Outcome]]] = deque()
+        self._waiting: deque[tuple[ReportedEvent, asyncio.Future[Outcome]]] = deque()
         self._working: asyncio.Task[None] | None = None
 
     async def capture(self, document: bytes, *, by_count: bool = False) -> list[Outcome]:
@@ -116,9 +127,9 @@ class Recorder:
             for event in await asyncio.to_thread(documents.read, document)
         ]
         digest = hashlib.sha256(document).digest()
-        return await self.record([Reported(event, digest) for event in events])
+        return await self.record([ReportedEvent(event, digest) for event in events])
 
-    async def record(self, told: Sequence[Reported]) -> list[Outcome]:
+    async def record(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
         """Record events in order. Raises the same errors as `capture`."""
         loop = asyncio.get_running_loop()
         answers: list[asyncio.Future[Outcome]] = [loop.create_future() for _ in told]
@@ -144,12 +155,12 @@ class Recorder:
                 if not answer.done():  # the caller may have cancelled
                     answer.set_result(outcome)
 
-    async def _some(self, told: Sequence[Reported], together: int) -> tuple[list[Outcome], int]:
+    async def _some(self, told: Sequence[ReportedEvent], together: int) -> tuple[list[Outcome], int]:
         """Record a batch from the start of `told`. Return its outcomes and the size of the next batch to try."""
         refusal: Refused
         try:
             await finish(self.session, self.book, self._others)
-            done = await _Together(self.session, self.book, self._others).record(told)
+            done = await _EventBatch(self.session, self.book, self._others).record(told)
             await finish(self.session, self.book, self._others)
             return done, TOGETHER_MAX
         except RefusedByLedger as by_ledger:  # the state changed after the dry run
@@ -161,28 +172,30 @@ class Recorder:
         return ([Outcome(told[0].event, refusal)] if len(told) == 1 else []), together
 
 
-async def finish(session: Session, book: Book, others: Sequence[RpcClient] = ()) -> None:
+async def finish(session: Session, book: InventoryDatabase, others: Sequence[RpcClient] = ()) -> None:
     """Resume the pending transaction, if any, and deliver the lists that the nodes still lack.
 
     Raises Refused `supply.anothers_book`.
     """
     await book.require_owner(session.identity)
-    outbox, waiting = Outbox[Waiting](session, BookOutbox(book)), await book.waiting()
+    outbox, waiting = Outbox[PendingTransaction](session, DatabaseOutbox(book)), await book.waiting()
     if waiting is not None and await outbox.resume(waiting) is not None:
         await outbox.complete()  # The private data has its own table, from which it is delivered below.
     left = await book.letters()
     await asyncio.gather(*(_leave(session, book, one, others) for one in left))
 
 
-async def _leave(session: Session, book: Book, letter: Letter, others: Sequence[RpcClient]) -> None:
+async def _leave(
+    session: Session, book: InventoryDatabase, letter: PendingPrivateData, others: Sequence[RpcClient]
+) -> None:
     await deliver(session, others, KINDS[letter.kind], letter.place, letter.text)
     await book.left(letter)
 
 
-class _Together:
+class _EventBatch:
     """Builds and submits one transaction for several events."""
 
-    def __init__(self, session: Session, book: Book, others: Sequence[RpcClient]) -> None:
+    def __init__(self, session: Session, book: InventoryDatabase, others: Sequence[RpcClient]) -> None:
         self._session = session
         self._book = book
         self._facts = Facts(session.identity, 0)
@@ -191,7 +204,7 @@ class _Together:
         self._state = CertifiedState(session.rpc)
         self._has_forgotten = False
 
-    async def record(self, told: Sequence[Reported]) -> list[Outcome]:
+    async def record(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
         """Record as many leading events as can share a transaction, and return their outcomes."""
         outcomes: list[Outcome] = []
         async with self._book.changing():
@@ -209,7 +222,7 @@ class _Together:
                 await self._submit()
         return outcomes
 
-    async def _try(self, one: Reported) -> Outcome:
+    async def _try(self, one: ReportedEvent) -> Outcome:
         try:
             decided = await self._decide(one)
             await self._rehearse(decided)
@@ -227,18 +240,18 @@ class _Together:
         self._acts += decided.acts
         return Outcome(one.event, is_known=decided.is_known)
 
-    async def _decide(self, one: Reported) -> Decided:
+    async def _decide(self, one: ReportedEvent) -> EventEffects:
         facts = self._facts
         while True:  # each round looks up one more missing fact
             try:
                 return await self._book.trying(lambda file: decide(file, one, facts))
-            except stock.Unlisted as unlisted:
+            except stock.LookupNeeded as unlisted:
                 pack = unlisted.pack
                 facts.listed[pack] = await serial_lookup.find(self._session, pack, self._others)
-            except Unknown as unknown:
+            except MissingInformation as unknown:
                 await self._find_out(unknown)
 
-    async def _find_out(self, unknown: Unknown) -> None:
+    async def _find_out(self, unknown: MissingInformation) -> None:
         facts, name = self._facts, unknown.name
         match unknown.kind:
             case "arrivals":
@@ -251,7 +264,7 @@ class _Together:
                 firm = None if who else await serial_lookup.firm_of(self._session, name)
                 facts.places[name] = who or (firm.who if firm else None)
 
-    async def _rehearse(self, decided: Decided) -> None:
+    async def _rehearse(self, decided: EventEffects) -> None:
         """Dry-run an event's operations. Raises RefusedByLedger if the ledger would reject them."""
         for acts, counts in ((decided.asked, False), (decided.acts, True)):
             tried = [one for act in acts for one in self._alone(act)]
@@ -275,9 +288,9 @@ class _Together:
         all_of_it = [one for act in acts for one in operations(act, self._facts.shipments)]
         if len(slices(all_of_it)) > 1:
             raise Refused("codec.oversized", f"{len(all_of_it)} operations")
-        outbox = Outbox[Waiting](self._session, BookOutbox(self._book, [*left, *pages_left]))
+        outbox = Outbox[PendingTransaction](self._session, DatabaseOutbox(self._book, [*left, *pages_left]))
         await outbox.submit(
-            all_of_it, lambda raw: Waiting(open_transaction(raw, self._session.chain_id).id, raw)
+            all_of_it, lambda raw: PendingTransaction(open_transaction(raw, self._session.chain_id).id, raw)
         )
         await outbox.complete()
 
@@ -285,7 +298,7 @@ class _Together:
         sent = [act.of[0] for act in self._acts if isinstance(act, Move) and act.kind == "send"]
         return [one for one in dict.fromkeys(sent) if isinstance(one, bytes)]
 
-    async def _list(self, shipment: bytes) -> Letter:
+    async def _list(self, shipment: bytes) -> PendingPrivateData:
         """Build and encrypt a shipment's packing list, and store its digest for the ledger."""
         sent = self._facts.shipments[shipment]
         listed = await self._book.ask(lambda file: arrivals.listed(file, shipment, sent))
@@ -296,7 +309,7 @@ class _Together:
                 "codec.oversized", f"the packing list: {len(text)} bytes, {len(listed.cases)} cases"
             )
         sent.text = letter_digest(text)
-        return Letter(shipment, "shipment", text)
+        return PendingPrivateData(shipment, "shipment", text)
 
 
 def _is_verdict(refusal: Refused) -> bool:

@@ -50,8 +50,8 @@ from consilium.applications.supply.model.events import (
     VoidShipping,
 )
 from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_MAX
-from consilium.applications.supply.model.serial_lookup import Firm, Listed
-from consilium.applications.supply.model.transfers import Act, Move, Places, Sent
+from consilium.applications.supply.model.serial_lookup import ListedPack, Manufacturer
+from consilium.applications.supply.model.transfers import Act, Move, OutgoingShipment, Places
 from consilium.applications.supply.store import stock, tally, trades
 from consilium.applications.supply.store.database import Lot, Origin, Pack, State, lots_of, pack_of
 from consilium.applications.supply.workflows import lot_transfers
@@ -71,7 +71,7 @@ _CALLED_OFF: Final = "called off "
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-class Unknown(Exception):
+class MissingInformation(Exception):
     """A signal that the caller must look something up and try again. `kind` says which part of `Facts` is missing."""
 
     def __init__(self, kind: str, name: str) -> None:
@@ -80,7 +80,7 @@ class Unknown(Exception):
         self.name = name
 
 
-class Reported(NamedTuple):
+class ReportedEvent(NamedTuple):
     """An event and the digest of its document."""
 
     event: Event | ErrorDeclaration
@@ -95,7 +95,7 @@ class Emptied(NamedTuple):
     amounts: list[tuple[bytes, int]]
 
 
-class Decided(NamedTuple):
+class EventEffects(NamedTuple):
     """The ledger operations for an event.
 
     `asked` is only dry-run, to find out who holds the packs. `is_known` marks a duplicate event, which has no
@@ -117,29 +117,29 @@ class Facts:
 
     me: bytes
     time_ms: int
-    firms: dict[str, Firm | None] = field(default_factory=dict)
+    firms: dict[str, Manufacturer | None] = field(default_factory=dict)
     places: dict[str, bytes | None] = field(default_factory=dict)
-    listed: dict[gs1_keys.Pack, Listed | None] = field(default_factory=dict)
+    listed: dict[gs1_keys.Pack, ListedPack | None] = field(default_factory=dict)
     has_looked: bool = False
-    shipments: dict[bytes, Sent] = field(default_factory=dict)
+    shipments: dict[bytes, OutgoingShipment] = field(default_factory=dict)
     pages: set[tuple[str, int]] = field(default_factory=set)
 
-    def firm(self, gtin: str) -> Firm | None:
+    def firm(self, gtin: str) -> Manufacturer | None:
         """Return a product's manufacturer. Raises Unknown if it has not been looked up yet."""
         if gtin not in self.firms:
-            raise Unknown("firms", gtin)
+            raise MissingInformation("firms", gtin)
         return self.firms[gtin]
 
     def at(self, gln: str) -> bytes | None:
         """Return the institution at a location. Raises Unknown if it has not been looked up yet."""
         if gln not in self.places:
-            raise Unknown("places", gln)
+            raise MissingInformation("places", gln)
         return self.places[gln]
 
     def look(self) -> None:
         """Raise Unknown unless incoming shipments have been checked already."""
         if not self.has_looked:
-            raise Unknown("arrivals", "")
+            raise MissingInformation("arrivals", "")
 
     def ready(self, to: bytes, is_return: bool, goods: stock.Goods) -> bytes:
         """Add the goods to a prepared shipment that has room for them, or start a new one. Return its id."""
@@ -151,19 +151,21 @@ class Facts:
                 sent.lots |= lots
                 return shipment
         shipment = new_id()
-        self.shipments[shipment] = Sent(to, is_return, len(goods.packs), lots)
+        self.shipments[shipment] = OutgoingShipment(to, is_return, len(goods.packs), lots)
         return shipment
 
 
-def decide(file: sqlite3.Connection, told: Reported, facts: Facts) -> Decided:
-    """Apply an event and return its ledger operations. Raises Refused `supply.*`, Unknown, `stock.Unlisted`."""
+def decide(file: sqlite3.Connection, told: ReportedEvent, facts: Facts) -> EventEffects:
+    """Apply an event and return its ledger operations. Raises Refused `supply.*`, Unknown, `stock.LookupNeeded`."""
     event = told.event
     if isinstance(event, ErrorDeclaration):
         return _written(file, _take_back(file, event.event, facts), facts)
     if _is_known(file, event, told.document):
-        return Decided(is_known=True)
+        return EventEffects(is_known=True)
     if event.place and facts.at(event.place) not in (None, facts.me):
-        return Decided(is_known=True)  # upstream history, which the institution at that location recorded
+        return EventEffects(
+            is_known=True
+        )  # upstream history, which the institution at that location recorded
     decided = _written(file, _decide(file, event, facts), facts)
     file.execute(
         "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, 0)",
@@ -172,7 +174,7 @@ def decide(file: sqlite3.Connection, told: Reported, facts: Facts) -> Decided:
     return decided
 
 
-def _written(file: sqlite3.Connection, decided: Decided, facts: Facts) -> Decided:
+def _written(file: sqlite3.Connection, decided: EventEffects, facts: Facts) -> EventEffects:
     """Adapt the operations to their lots' tracking modes, and record their transfers in the database."""
     acts, asked = ([_as_told(file, act) for act in part] for part in (decided.acts, decided.asked))
     for act in acts:
@@ -187,7 +189,7 @@ def _as_told(file: sqlite3.Connection, act: Act) -> Act:
         return act
     numbered, counted = dict(act.places.numbered), dict(act.places.counted)
     for lot in act.places.numbered:
-        if tally.until_sold(file, lot):
+        if tally.is_counted_until_sold(file, lot):
             counted[lot] = counted.get(lot, 0) + len(numbered.pop(lot))
     return act._replace(places=Places(numbered, counted))
 
@@ -207,10 +209,10 @@ def _is_known(file: sqlite3.Connection, event: Event, document: bytes) -> bool:
     return True
 
 
-def _decide(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
+def _decide(file: sqlite3.Connection, event: Event, facts: Facts) -> EventEffects:
     match event:
         case Commissioning():
-            return Decided(_make(file, event, event.items, event.amounts, facts, ()))
+            return EventEffects(_make(file, event, event.items, event.amounts, facts, ()))
         case Packing():
             return _pack(file, event, facts)
         case Unpacking():
@@ -233,9 +235,9 @@ def _decide(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
             places = places_of(used)
             lots = tuple(dict.fromkeys((*places.numbered, *places.counted)))
             made = _make(file, event, event.made, event.made_amounts, facts, lots)
-            return Decided([*_moves("remove", places, "used"), *made])
+            return EventEffects([*_moves("remove", places, "used"), *made])
         case Recall():
-            return Decided(_recall(file, event, facts))
+            return EventEffects(_recall(file, event, facts))
         case Hold():
             return _hold(file, event, facts)
         case Correction():
@@ -243,7 +245,7 @@ def _decide(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
                 _reverse(file, event, facts) if event.of == "selling" else _remove(file, event, "void", facts)
             )
         case Observation():
-            return Decided()
+            return EventEffects()
 
 
 # --- commissioning ----------------------------------------------------------------------------------------------------
@@ -273,7 +275,7 @@ def _make(
         else:
             stock.begin_case(file, str(item))
 
-    def lot_for(gtin: str, name: str, told: contract.Told, count: int) -> tuple[Lot, Act]:
+    def lot_for(gtin: str, name: str, told: contract.TrackingMode, count: int) -> tuple[Lot, Act]:
         prefix = None if is_outside else _own_prefix(gtin, facts)
         lot = _lot_for(file, gtin, name, told, last_day, "outside" if is_outside else "made", facts)
         file.execute("UPDATE lots SET made = made + ? WHERE id = ?", (count, lot.id))
@@ -298,13 +300,15 @@ def _make(
             ],
         )
         if is_loose:
-            tally.add(file, tally.Some(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new)))
+            tally.add(file, tally.PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new)))
         acts.append(act)
     for amount in amounts:
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and amount.count:
             name = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else number
             lot, act = lot_for(amount.of.gtin, name, "never", amount.count)
-            tally.add(file, tally.Some(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, amount.count))
+            tally.add(
+                file, tally.PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, amount.count)
+            )
             acts.append(act)
     return acts
 
@@ -312,8 +316,8 @@ def _make(
 def _loosened(file: sqlite3.Connection, amounts: Iterable[Amount], facts: Facts) -> list[Act]:
     """Return the operations that convert serialised lots to `sales` mode before their packs are moved by quantity."""
     acts: list[Act] = []
-    for lot in lot_transfers.to_loosen(file, amounts):
-        told, changed = lot_transfers.loosen(file, lot, _own_prefix(lot.gtin, facts))
+    for lot in lot_transfers.lots_to_convert(file, amounts):
+        told, changed = lot_transfers.convert_to_counted(file, lot, _own_prefix(lot.gtin, facts))
         acts += told
         facts.pages |= changed
     return acts
@@ -330,7 +334,7 @@ def _lot_for(
     file: sqlite3.Connection,
     gtin: str,
     name: str,
-    told: contract.Told,
+    told: contract.TrackingMode,
     last_day: date | None,
     origin: Origin,
     facts: Facts,
@@ -361,7 +365,7 @@ def midnight_after(day: date) -> int:
 # --- cases ----------------------------------------------------------------------------------------------------------
 
 
-def _pack(file: sqlite3.Connection, event: Packing, facts: Facts) -> Decided:
+def _pack(file: sqlite3.Connection, event: Packing, facts: Facts) -> EventEffects:
     case = str(event.case)
     state = stock.case_state(file, case)
     comes_back = not isinstance(event.case, gs1_keys.Case) and state in ("sent", "sold")
@@ -384,14 +388,14 @@ def _pack(file: sqlite3.Connection, event: Packing, facts: Facts) -> Decided:
         if known.state == "held" and known.inside and known.inside not in goods.cases:
             raise ALREADY_PACKED(f"{known.serial} is in {known.inside}")
     stock.put_into(file, goods, event.items, case)
-    return Decided(loosened, asked=_whose(goods))
+    return EventEffects(loosened, asked=_whose(goods))
 
 
-def _unpack(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided:
+def _unpack(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> EventEffects:
     case = str(event.case)
     whole = stock.contents(file, case)
     if whole.cases[case] != "held":
-        return Decided(asked=_whose(whole))
+        return EventEffects(asked=_whose(whole))
     amounts = [one for one in whole.amounts if one.inside == case]
     if not event.items and not event.amounts and not event.measured:
         packs = [gs1_keys.Pack(*name) for name, one in whole.packs.items() if one.inside == case]
@@ -417,17 +421,20 @@ def _unpack(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided
     for some in amounts:
         tally.take(file, some)
         tally.add(file, some._replace(inside=tally.NOWHERE))
-    return Decided()
+    return EventEffects()
 
 
 def _counted_in(
-    file: sqlite3.Connection, packs: Sequence[gs1_keys.Pack], there: Sequence[tally.Some], facts: Facts
-) -> dict[gs1_keys.Pack, tally.Some]:
+    file: sqlite3.Connection,
+    packs: Sequence[gs1_keys.Pack],
+    there: Sequence[tally.PackQuantity],
+    facts: Facts,
+) -> dict[gs1_keys.Pack, tally.PackQuantity]:
     """Return the packs that a case holds as part of a quantity. Raises NOT_IN_CASE if it holds too few."""
-    by_lot = {one.lot: one for one in there if tally.until_sold(file, one.lot)}
+    by_lot = {one.lot: one for one in there if tally.is_counted_until_sold(file, one.lot)}
     if not by_lot:
         return {}
-    found: dict[gs1_keys.Pack, tally.Some] = {}
+    found: dict[gs1_keys.Pack, tally.PackQuantity] = {}
     for pack in dict.fromkeys(packs):
         lot = stock.known(file, pack, facts.listed).lot
         if lot in by_lot:
@@ -450,7 +457,7 @@ def _noted(file: sqlite3.Connection, name: str, kind: type[_T]) -> _T | None:
     return None if found is None else msgspec.json.decode(found[0], type=kind)
 
 
-def _refill(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided:
+def _refill(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> EventEffects:
     """Undo an unpacking by putting the items back into the case."""
     told = _told(event)
     if not event.items and not event.amounts:
@@ -463,7 +470,9 @@ def _refill(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided
     return _pack(file, Packing(**told, case=event.case), facts)
 
 
-def _of_case(file: sqlite3.Connection, amount: Amount, there: Sequence[tally.Some]) -> Iterable[tally.Some]:
+def _of_case(
+    file: sqlite3.Connection, amount: Amount, there: Sequence[tally.PackQuantity]
+) -> Iterable[tally.PackQuantity]:
     """Yield a quantity from among the packs in a case."""
     left = amount.count
     for some in there:
@@ -484,7 +493,7 @@ def _of_case(file: sqlite3.Connection, amount: Amount, there: Sequence[tally.Som
 # --- shipping and receiving -------------------------------------------------------------------------------------------
 
 
-def _ship(file: sqlite3.Connection, event: Shipping, facts: Facts) -> Decided:
+def _ship(file: sqlite3.Connection, event: Shipping, facts: Facts) -> EventEffects:
     to = facts.at(event.receiver) if event.receiver else None
     if to is None:
         raise contract.NOT_AN_INSTITUTION(event.receiver or "the event names no receiver")
@@ -493,7 +502,7 @@ def _ship(file: sqlite3.Connection, event: Shipping, facts: Facts) -> Decided:
         file, event.items, event.amounts, HERE_OR_ASIDE if event.is_return else HERE, facts.listed
     )
     _require_not_aside(goods, event.is_return)
-    return Decided([*loosened, *_sent(file, goods, to, event.is_return, facts)])
+    return EventEffects([*loosened, *_sent(file, goods, to, event.is_return, facts)])
 
 
 def _sent(
@@ -515,7 +524,7 @@ def _sent(
 def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
     """Split goods into parts that each fit in one shipment. The cases go with the first part."""
     part, lots = stock.Goods(cases=goods.cases), set[bytes]()
-    every: list[Pack | tally.Some] = [*goods.packs.values(), *goods.amounts]
+    every: list[Pack | tally.PackQuantity] = [*goods.packs.values(), *goods.amounts]
     for one in every:
         if len(part.packs) == LISTED_MAX or (len(lots) == LOTS_MAX and one.lot not in lots):
             yield part
@@ -528,7 +537,7 @@ def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
     yield part
 
 
-def _call_off(file: sqlite3.Connection, event: VoidShipping | Shipping, facts: Facts) -> Decided:
+def _call_off(file: sqlite3.Connection, event: VoidShipping | Shipping, facts: Facts) -> EventEffects:
     goods = stock.pick(file, event.items, event.amounts, ("sent",), facts.listed, alone=True)
     if goods.states != {"sent"}:
         raise contract.NOT_IN_SHIPMENT("it was not sent from here")
@@ -536,10 +545,10 @@ def _call_off(file: sqlite3.Connection, event: VoidShipping | Shipping, facts: F
     if isinstance(event, VoidShipping):
         _note(file, _CALLED_OFF + event.id, [act.of[0] for act in acts])
     stock.put(file, goods, "held")
-    return Decided(acts)
+    return EventEffects(acts)
 
 
-def _send_again(file: sqlite3.Connection, event: VoidShipping, facts: Facts) -> Decided:
+def _send_again(file: sqlite3.Connection, event: VoidShipping, facts: Facts) -> EventEffects:
     """Undo the cancellation of a shipment by shipping the goods to the same receiver again."""
     shipments = _noted(file, _CALLED_OFF + event.id, list[bytes]) or []
     asked = "SELECT partner, is_return FROM shipments WHERE id = ?"
@@ -549,17 +558,17 @@ def _send_again(file: sqlite3.Connection, event: VoidShipping, facts: Facts) -> 
     ((to, is_return),) = went
     goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE if is_return else HERE, facts.listed)
     _require_not_aside(goods, is_return)
-    return Decided(list(_sent(file, goods, to, bool(is_return), facts)))
+    return EventEffects(list(_sent(file, goods, to, bool(is_return), facts)))
 
 
-def _receive(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decided:
+def _receive(file: sqlite3.Connection, event: Receiving, facts: Facts) -> EventEffects:
     """Receive goods that a member shipped, or register goods from a non-member as new."""
     if event.amounts or not all(_state(file, item) == "coming" for item in event.items):
         facts.look()
     is_new = [_state(file, item) is None and not _comes_by_count(file, item) for item in event.items]
     sender = facts.at(event.sender) if event.sender else None
     if sender is None and all(is_new) and not _is_coming(file, event.amounts):
-        return Decided(_from_outside(file, event, facts))
+        return EventEffects(_from_outside(file, event, facts))
     for item, is_unknown in zip(event.items, is_new, strict=True):
         if is_unknown:
             raise contract.NOT_IN_SHIPMENT(str(item))
@@ -574,10 +583,10 @@ def _receive(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decide
         for act in _by_shipment("receive", goods)
     ]
     stock.put(file, goods, "held")
-    return Decided(acts)
+    return EventEffects(acts)
 
 
-def _hand_back(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decided:
+def _hand_back(file: sqlite3.Connection, event: Receiving, facts: Facts) -> EventEffects:
     """Undo a receiving event by starting a return to the sender.
 
     The ledger never assigns goods without the receiver's consent, so they stay in transit until the sender accepts
@@ -587,7 +596,7 @@ def _hand_back(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Deci
     lots = {one.lot: one.place for one in goods.packs.values()} | {
         one.lot: trades.COUNTED for one in goods.amounts
     }
-    lots |= {lot: trades.COUNTED for lot in lots if tally.until_sold(file, lot)}
+    lots |= {lot: trades.COUNTED for lot in lots if tally.is_counted_until_sold(file, lot)}
     origins = {one.origin for lot in lots for one in lots_of(file, "id = ?", lot)}
     if origins == {"outside"}:
         return _remove(file, event, "void", facts)
@@ -595,7 +604,7 @@ def _hand_back(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Deci
     senders = {one[-1].partner for one in came if one}
     if len(senders) != 1:
         raise NOT_TAKEN_BACK("the goods came from several senders")
-    return Decided(list(_sent(file, goods, senders.pop(), True, facts, "coming")))
+    return EventEffects(list(_sent(file, goods, senders.pop(), True, facts, "coming")))
 
 
 def _is_mine(file: sqlite3.Connection, shipment: Hashable) -> bool:
@@ -636,7 +645,7 @@ def _from_outside(file: sqlite3.Connection, event: Receiving, facts: Facts) -> l
     for item in event.items:
         if isinstance(item, gs1_keys.Pack) and facts.firm(item.gtin) is not None:
             if item not in facts.listed:
-                raise stock.Unlisted(item)
+                raise stock.LookupNeeded(item)
             if facts.listed[item] is None:
                 raise contract.UNKNOWN(f"its maker's list has no {item}")
             raise contract.NOT_IN_SHIPMENT(f"{item} is held by another institution")
@@ -646,7 +655,7 @@ def _from_outside(file: sqlite3.Connection, event: Receiving, facts: Facts) -> l
 # --- selling, decommissioning and blocking ----------------------------------------------------------------------------
 
 
-def _sell(file: sqlite3.Connection, event: Dispensing, facts: Facts) -> Decided:
+def _sell(file: sqlite3.Connection, event: Dispensing, facts: Facts) -> EventEffects:
     goods = stock.pick(file, event.items, event.amounts, HERE, facts.listed, also=OPENED)
     _require_not_aside(goods, False)
     opened = {name: one for name, one in goods.packs.items() if one.state == "opened"}
@@ -656,16 +665,16 @@ def _sell(file: sqlite3.Connection, event: Dispensing, facts: Facts) -> Decided:
     state: State = "opened" if event.is_part else "sold"
     stock.put(file, stock.Goods(opened), state, at_ms=facts.time_ms)
     stock.put(file, whole, state, at_ms=facts.time_ms)
-    return Decided(_moves("sell", places_of(whole)))
+    return EventEffects(_moves("sell", places_of(whole)))
 
 
-def _remove(file: sqlite3.Connection, event: Event, why: contract.Lost, facts: Facts) -> Decided:
+def _remove(file: sqlite3.Connection, event: Event, why: contract.Lost, facts: Facts) -> EventEffects:
     goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
     stock.put(file, goods, why)
-    return Decided(_moves("remove", places_of(goods), why))
+    return EventEffects(_moves("remove", places_of(goods), why))
 
 
-def _hold(file: sqlite3.Connection, event: Hold, facts: Facts) -> Decided:
+def _hold(file: sqlite3.Connection, event: Hold, facts: Facts) -> EventEffects:
     why: contract.Stopped = "stolen" if event.reason == "stolen" else "suspect"
     state: State = "aside" if event.reason in ASIDE else why
     stopped: tuple[State, ...] = (state,) if event.is_lifted else HERE_OR_ASIDE
@@ -673,8 +682,8 @@ def _hold(file: sqlite3.Connection, event: Hold, facts: Facts) -> Decided:
     places = places_of(goods)
     stock.put(file, goods, "held" if event.is_lifted else state)
     if state == "aside":
-        return Decided(asked=_moves("stop", places, why))
-    return Decided(_moves("resume" if event.is_lifted else "stop", places, why))
+        return EventEffects(asked=_moves("stop", places, why))
+    return EventEffects(_moves("resume" if event.is_lifted else "stop", places, why))
 
 
 def _recall(file: sqlite3.Connection, event: Recall, facts: Facts) -> list[Act]:
@@ -703,7 +712,7 @@ def _recall(file: sqlite3.Connection, event: Recall, facts: Facts) -> list[Act]:
 # --- error declarations -----------------------------------------------------------------------------------------------
 
 
-def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
+def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> EventEffects:
     """Undo an event, provided that no later event depends on it."""
     known = file.execute("SELECT hash, is_void FROM events WHERE id = ?", (event.id,)).fetchone()
     if known is None:
@@ -711,7 +720,7 @@ def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
     if known[0] != event.hash:
         raise ID_CONFLICT(event.id)
     if known[1]:
-        return Decided(is_known=True)
+        return EventEffects(is_known=True)
     file.execute("UPDATE events SET is_void = 1 WHERE id = ?", (event.id,))
     match event:
         case Commissioning():
@@ -721,13 +730,13 @@ def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
         case Unpacking():
             return _refill(file, event, facts)
         case Destroying():
-            return Decided(_restore(file, event, "destroyed", facts))
+            return EventEffects(_restore(file, event, "destroyed", facts))
         case Decommissioning():
-            return Decided(_restore(file, event, "used", facts))
+            return EventEffects(_restore(file, event, "used", facts))
         case Transformation():
             made = msgspec.structs.replace(event, items=event.made, amounts=event.made_amounts)
             gone = _remove(file, made, "void", facts)
-            return Decided([*gone.acts, *_restore(file, event, "used", facts)])
+            return EventEffects([*gone.acts, *_restore(file, event, "used", facts)])
         case Shipping():
             return _call_off(file, event, facts)
         case Receiving():
@@ -737,11 +746,11 @@ def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
         case Hold():
             return _hold(file, _turned(event), facts)
         case Recall():
-            return Decided(_recall(file, _turned(event), facts))
+            return EventEffects(_recall(file, _turned(event), facts))
         case VoidShipping():
             return _send_again(file, event, facts)
         case Observation():
-            return Decided()
+            return EventEffects()
         case _:
             raise NOT_TAKEN_BACK(type(event).__name__)
 
@@ -753,7 +762,7 @@ def _restore(file: sqlite3.Connection, event: Event, why: contract.Mistaken, fac
     return _moves("resume", places_of(goods), why)
 
 
-def _reverse(file: sqlite3.Connection, event: Correction | Dispensing, facts: Facts) -> Decided:
+def _reverse(file: sqlite3.Connection, event: Correction | Dispensing, facts: Facts) -> EventEffects:
     """Reverse a sale, checking each pack's own date of sale. The ledger knows only the latest date for a group."""
     goods = stock.pick(file, event.items, event.amounts, ("sold", "opened"), facts.listed, alone=True)
     for one in goods.packs.values():
@@ -762,7 +771,7 @@ def _reverse(file: sqlite3.Connection, event: Correction | Dispensing, facts: Fa
             if days > contract.REVERSED_WITHIN_DAYS:
                 raise contract.REVERSED_TOO_LATE(f"{one.serial} was sold {days} days ago")
     stock.put(file, goods, "held")
-    return Decided(_moves("reverse", places_of(goods)))
+    return EventEffects(_moves("reverse", places_of(goods)))
 
 
 def _turned(event: _Lifted) -> _Lifted:

@@ -12,10 +12,10 @@ from consilium.applications.supply import client, contract
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
-from consilium.applications.supply.store.database import Book, Lot, State, lots_of
+from consilium.applications.supply.store.database import InventoryDatabase, Lot, State, lots_of
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.recalls import recalled
-from consilium.applications.supply.workflows.typed_events import Named
+from consilium.applications.supply.workflows.typed_events import ScannedGoods
 from consilium.client import EventCursor, Session
 
 RECALLED: Final = contract.RECALL_CHANGED.name
@@ -28,17 +28,17 @@ class Row(NamedTuple):
     packs: Mapping[State, int]
 
 
-class Coming(NamedTuple):
+class IncomingShipment(NamedTuple):
     """An incoming shipment and the goods that are still in transit."""
 
     id: bytes
     sender: bytes
     is_return: bool
-    goods: Named
+    goods: ScannedGoods
     packs: int
 
 
-class Found(NamedTuple):
+class RecalledStock(NamedTuple):
     """A recalled lot that this institution holds or held. `by` is the id of the recalled lot or ingredient lot."""
 
     row: Row
@@ -46,7 +46,7 @@ class Found(NamedTuple):
     recalled: contract.Recalled
 
 
-async def rows(book: Book) -> list[Row]:
+async def rows(book: InventoryDatabase) -> list[Row]:
     """Return every lot that this institution holds or held, sorted by product and expiry."""
     counts: dict[bytes, dict[State, int]] = defaultdict(dict)
     for one in await book.stock():
@@ -56,7 +56,7 @@ async def rows(book: Book) -> list[Row]:
     return sorted(known, key=lambda one: (one.lot.gtin, one.lot.until_ms, one.lot.lot, one.lot.id))
 
 
-async def coming(session: Session, book: Book) -> list[Coming]:
+async def coming(session: Session, book: InventoryDatabase) -> list[IncomingShipment]:
     """Synchronise and return the shipments that await receiving. Raises Refused `rpc.*`, `supply.anothers_book`."""
     await book.require_owner(session.identity)
     async with book.changing():
@@ -71,19 +71,19 @@ async def coming(session: Session, book: Book) -> list[Coming]:
     ]
 
 
-async def recalls_here(session: Session, book: Book) -> list[Found]:
+async def recalls_here(session: Session, book: InventoryDatabase) -> list[RecalledStock]:
     """Return the recalled lots of which this institution holds or held packs."""
     every, mine = await recalled(session), await rows(book)
     known = await session.states(contract.LOTS, [one.lot.id for one in mine])
     return [
-        Found(row, by, every[by])
+        RecalledStock(row, by, every[by])
         for row, lot in zip(mine, known, strict=True)
         for by in [next((one for one in (row.lot.id, *(lot.made_of if lot else ())) if one in every), None)]
         if by is not None
     ]
 
 
-async def watched(session: Session, book: Book) -> AsyncIterator[list[Found]]:
+async def watched(session: Session, book: InventoryDatabase) -> AsyncIterator[list[RecalledStock]]:
     """Yield this institution's recalled lots, and then each new batch of them, indefinitely."""
     known: dict[bytes, None] = {}
     cursor = await EventCursor.from_now(session.rpc, [RECALLED])
@@ -96,16 +96,16 @@ async def watched(session: Session, book: Book) -> AsyncIterator[list[Found]]:
             await anext(recalls)
 
 
-def _coming(file: sqlite3.Connection) -> list[Coming]:
+def _coming(file: sqlite3.Connection) -> list[IncomingShipment]:
     asked = "SELECT id, partner, is_return FROM shipments WHERE NOT is_mine ORDER BY rowid"
     found = []
     for shipment, sender, is_return in file.execute(asked).fetchall():
         goods, packs = _goods(file, shipment)
-        found.append(Coming(shipment, sender, bool(is_return), goods, packs))
+        found.append(IncomingShipment(shipment, sender, bool(is_return), goods, packs))
     return found
 
 
-def _goods(file: sqlite3.Connection, shipment: bytes) -> tuple[Named, int]:
+def _goods(file: sqlite3.Connection, shipment: bytes) -> tuple[ScannedGoods, int]:
     """Return a shipment's top-level cases, packs and quantities, and its total number of packs."""
     cases = file.execute(
         "SELECT name FROM cases WHERE shipment = ? AND state = 'coming' AND inside = ''", (shipment,)
@@ -125,7 +125,7 @@ def _goods(file: sqlite3.Connection, shipment: bytes) -> tuple[Named, int]:
         for gtin, number, inside, count in amounts
         if not inside
     ]
-    return Named(tuple(items), tuple(loose)), len(packs) + sum(row[3] for row in amounts)
+    return ScannedGoods(tuple(items), tuple(loose)), len(packs) + sum(row[3] for row in amounts)
 
 
 def _case(name: str) -> gs1_keys.Key:
@@ -133,15 +133,15 @@ def _case(name: str) -> gs1_keys.Key:
     return codes.identified(gs1_keys.SITE + name if name[0].isdigit() else name)
 
 
-def all_of(found: Sequence[Coming]) -> Named:
+def all_of(found: Sequence[IncomingShipment]) -> ScannedGoods:
     """Combine the goods of several shipments."""
-    return Named(
+    return ScannedGoods(
         tuple(item for one in found for item in one.goods.items),
         tuple(amount for one in found for amount in one.goods.amounts),
     )
 
 
-async def shipment_of(book: Book, key: gs1_keys.Key) -> bytes:
+async def shipment_of(book: InventoryDatabase, key: gs1_keys.Key) -> bytes:
     """Return the id of the shipment in which a pack or case last left. Raises Refused `supply.not_in_shipment`."""
     asked = """SELECT shipment FROM packs WHERE gtin = ? AND serial = ? AND state = 'sent'
         UNION SELECT shipment FROM cases WHERE name = ? AND state = 'sent'"""
@@ -152,7 +152,7 @@ async def shipment_of(book: Book, key: gs1_keys.Key) -> bytes:
     return bytes(found[0])
 
 
-async def clear(session: Session, book: Book) -> list[bytes]:
+async def clear(session: Session, book: InventoryDatabase) -> list[bytes]:
     """Remove the database's expired lots from the ledger's state, and return those that were still there."""
     time_ms = await session.tip_ms()
     ended = await book.ask(lambda file: [one.id for one in lots_of(file, "until_ms <= ?", time_ms)])

@@ -19,7 +19,7 @@ from consilium.applications.supply.store import tally
 from consilium.applications.supply.store.database import Lot, lots_of
 
 
-def to_loosen(file: sqlite3.Connection, amounts: Iterable[Amount]) -> list[Lot]:
+def lots_to_convert(file: sqlite3.Connection, amounts: Iterable[Amount]) -> list[Lot]:
     """Return this manufacturer's serialised lots that an event moves by quantity.
 
     An ambiguous product matches none.
@@ -36,7 +36,9 @@ def to_loosen(file: sqlite3.Connection, amounts: Iterable[Amount]) -> list[Lot]:
     return found
 
 
-def loosen(file: sqlite3.Connection, lot: Lot, prefix: str) -> tuple[list[Act], set[tuple[str, int]]]:
+def convert_to_counted(
+    file: sqlite3.Connection, lot: Lot, prefix: str
+) -> tuple[list[Act], set[tuple[str, int]]]:
     """Move a lot's unpacked stock to a `sales` lot. Return the ledger operations and the changed pages of the list."""
     moved = _at_hand(file, lot.id)
     same = "gtin = ? AND lot = ? AND told = 'sales' AND origin = 'made' AND until_ms = ?"
@@ -50,7 +52,7 @@ def loosen(file: sqlite3.Connection, lot: Lot, prefix: str) -> tuple[list[Act], 
         "UPDATE packs SET lot = ?, place = ?, state = 'loose' WHERE lot = ? AND place = ?",
         [(into.id, number, lot.id, place) for place, number in places.items()],
     )
-    tally.add(file, tally.Some(into.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(moved)))
+    tally.add(file, tally.PackQuantity(into.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(moved)))
     file.execute("UPDATE lots SET made = made + ? WHERE id = ?", (len(moved), into.id))
     acts: list[Act] = [
         contract.Make(into.id, into.made, len(moved), "sales", into.until_ms, prefix, [lot.id]),

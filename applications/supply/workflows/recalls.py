@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Recalled, packs
 from consilium.applications.supply.contract.packs import CHUNK_PACKS, CHUNKS, COUNTS, PAGES, Answered, Party
-from consilium.applications.supply.model.pack_receipts import Note
+from consilium.applications.supply.model.pack_receipts import PackReceipt
 from consilium.client import CertifiedState, Session, registry, slices
 from consilium.contracts.api import DAY_MS
 
@@ -51,7 +51,9 @@ async def recall_all(
         await session.submit(together)
 
 
-def affected(notes: Iterable[Note], found: Mapping[bytes, Recalled]) -> list[tuple[Note, Recalled]]:
+def affected(
+    notes: Iterable[PackReceipt], found: Mapping[bytes, Recalled]
+) -> list[tuple[PackReceipt, Recalled]]:
     """Return the receipts whose lot or ingredient lot is recalled, each with its recall."""
     return [(note, found[lot]) for note in notes for lot in note.lots if lot in found]
 

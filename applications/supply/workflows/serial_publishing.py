@@ -10,7 +10,7 @@ from consilium.applications.supply import client, contract
 from consilium.applications.supply.contract.packs import Span
 from consilium.applications.supply.model import serial_lookup
 from consilium.applications.supply.model.transfers import spans_of
-from consilium.applications.supply.store.database import Book, Letter
+from consilium.applications.supply.store.database import InventoryDatabase, PendingPrivateData
 from consilium.applications.supply.workflows.event_rules import Facts
 from consilium.client import Session, letter_digest, private_data
 
@@ -28,8 +28,8 @@ class _Page(NamedTuple):
 
 
 async def described(
-    session: Session, book: Book, facts: Facts
-) -> tuple[list[contract.Describe], list[Letter]]:
+    session: Session, book: InventoryDatabase, facts: Facts
+) -> tuple[list[contract.Describe], list[PendingPrivateData]]:
     """Return the operations and private data that add the packs now being shipped to the manufacturer's list."""
     shipments = list(facts.shipments)
     taken: set[_Number] = set()
@@ -40,7 +40,7 @@ async def described(
             break
         await book.take_back()
         taken.update(others)
-    told = [_told(session, page) for page in changed]
+    told = [_page_publication(session, page) for page in changed]
     return [named for named, _ in told], [letter for _, letter in told]
 
 
@@ -55,7 +55,7 @@ async def _of_others(session: Session, changed: Sequence[_Page]) -> set[_Number]
     }
 
 
-async def describe_again(session: Session, book: Book, gtin: str) -> int:
+async def describe_again(session: Session, book: InventoryDatabase, gtin: str) -> int:
     """Republish all pages of a product's list after the nodes have lost them, and return their number.
 
     Raises Refused `supply.unknown` if none of its packs is listed.
@@ -67,18 +67,20 @@ async def describe_again(session: Session, book: Book, gtin: str) -> int:
     if not found:
         raise contract.UNKNOWN(gtin)
     for one in found:
-        named, letter = _told(session, one)
+        named, letter = _page_publication(session, one)
         await client.describe(session, named)
         await private_data.leave(session, (), contract.PAGE_LETTER, letter.place, letter.text)
     return len(found)
 
 
-def _told(session: Session, page: _Page) -> tuple[contract.Describe, Letter]:
+def _page_publication(session: Session, page: _Page) -> tuple[contract.Describe, PendingPrivateData]:
     """Build the ledger operation and the private data for a page."""
     name = serial_lookup.name_of(session.identity, page.gtin, page.number)
     key = serial_lookup.key_of(session.identity, page.gtin, page.number).public
     text = serial_lookup.page(page.gtin, page.entries)
-    return contract.Describe(name, key, page.until_ms, letter_digest(text)), Letter(name, "page", text)
+    return contract.Describe(name, key, page.until_ms, letter_digest(text)), PendingPrivateData(
+        name, "page", text
+    )
 
 
 def _changed(

@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Amount, Event
-from consilium.applications.supply.store.database import Book
-from consilium.applications.supply.workflows.event_rules import Reported
+from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.client import Session
 from consilium.ledger.api import Refused
 
@@ -22,7 +22,7 @@ OWN_USE: Final = "04"
 _E = TypeVar("_E", bound=Event)
 
 
-class Named(NamedTuple):
+class ScannedGoods(NamedTuple):
     """The goods that a user identified: individual packs and cases, and quantities of lots or products."""
 
     items: tuple[gs1_keys.Key, ...]
@@ -37,7 +37,7 @@ class Named(NamedTuple):
         return bool(self.items or self.amounts)
 
 
-def named(texts: Sequence[str], count: int | None = None) -> Named:
+def named(texts: Sequence[str], count: int | None = None) -> ScannedGoods:
     """Parse codes into distinct goods. `count` applies to each lot or product.
 
     Raises Refused `cli.bad_value`, `supply.*`.
@@ -54,7 +54,7 @@ def named(texts: Sequence[str], count: int | None = None) -> Named:
         )
     days = {one.expiry for one in scans}
     lots = {one.lot for one in scans}
-    return Named(
+    return ScannedGoods(
         tuple(dict.fromkeys(items)),
         tuple(Amount(one, count) for one in dict.fromkeys(kinds)),
         days.pop() if len(days) == 1 else None,
@@ -63,7 +63,9 @@ def named(texts: Sequence[str], count: int | None = None) -> Named:
     )
 
 
-async def as_listed(session: Session, book: Book, items: Iterable[gs1_keys.Key]) -> tuple[gs1_keys.Key, ...]:
+async def as_listed(
+    session: Session, book: InventoryDatabase, items: Iterable[gs1_keys.Key]
+) -> tuple[gs1_keys.Key, ...]:
     """Convert a serial number to upper case if only that form matches a known pack, as `verify` does."""
     found = []
     for item in items:
@@ -77,16 +79,16 @@ async def as_listed(session: Session, book: Book, items: Iterable[gs1_keys.Key])
     return tuple(found)
 
 
-def told(kind: Callable[..., _E], goods: Named, time_ms: int, **more: Any) -> Reported:
+def manual_event(kind: Callable[..., _E], goods: ScannedGoods, time_ms: int, **more: Any) -> ReportedEvent:
     """Build an event of the given kind for these goods, with a new random id."""
     name = uuid.uuid4().urn
     event = kind(
         number=0, id=name, hash=name, time_ms=time_ms, items=goods.items, amounts=goods.amounts, **more
     )
-    return Reported(event, hashlib.sha256(name.encode()).digest())
+    return ReportedEvent(event, hashlib.sha256(name.encode()).digest())
 
 
-async def gln_of(book: Book, who: bytes) -> str:
+async def gln_of(book: InventoryDatabase, who: bytes) -> str:
     """Return an institution's GLN from the database, assigning an internal one if it has none."""
     asked = "SELECT gln FROM partners WHERE who = ? AND gln != '' ORDER BY gln LIMIT 1"
     found = await book.ask(lambda file: file.execute(asked, (who,)).fetchone())

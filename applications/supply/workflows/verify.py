@@ -17,7 +17,7 @@ from consilium.applications.supply.contract.packs import Party, Span
 from consilium.applications.supply.errors import NO_SERIAL, NOT_AS_PRINTED, NOT_LISTED, NOT_MADE_HERE
 from consilium.applications.supply.formats.codes import Scan
 from consilium.applications.supply.model import gs1_keys, serial_lookup
-from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.store.trades import COUNTED, of_lot
 from consilium.client import CertifiedState, RefusedByLedger, RpcClient, Session, registry, rehearse
 from consilium.contracts.api import identity
@@ -58,7 +58,7 @@ class Verdict(NamedTuple):
 
 
 async def verify(
-    session: Session, book: Book | None, scan: Scan, others: Sequence[RpcClient] = ()
+    session: Session, book: InventoryDatabase | None, scan: Scan, others: Sequence[RpcClient] = ()
 ) -> Verdict:
     """Verify a scanned pack. `others` are further nodes to fetch the manufacturer's list from.
 
@@ -88,7 +88,7 @@ async def verify(
 
 
 async def _found(
-    session: Session, book: Book | None, pack: gs1_keys.Pack, others: Sequence[RpcClient]
+    session: Session, book: InventoryDatabase | None, pack: gs1_keys.Pack, others: Sequence[RpcClient]
 ) -> Verdict:
     """Find a pack in the database or its manufacturer's list.
 
@@ -104,7 +104,7 @@ async def _found(
     raise NOT_LISTED(str(pack))
 
 
-async def _counted(book: Book | None, key: gs1_keys.Key) -> Verdict:
+async def _counted(book: InventoryDatabase | None, key: gs1_keys.Key) -> Verdict:
     """Find a local lot whose packs have no serial numbers. Raises Refused `supply.no_serial` if there is none."""
     known = [] if book is None or not isinstance(key, gs1_keys.Lot) else await book.lots(key.gtin, key.lot)
     for lot in reversed(known):
@@ -113,7 +113,7 @@ async def _counted(book: Book | None, key: gs1_keys.Key) -> Verdict:
     raise NO_SERIAL(str(key))
 
 
-async def _in_book(book: Book | None, key: gs1_keys.Pack) -> Verdict | None:
+async def _in_book(book: InventoryDatabase | None, key: gs1_keys.Pack) -> Verdict | None:
     pack = None if book is None else await book.pack(key)
     if book is None or pack is None:
         return None

@@ -13,14 +13,17 @@ from consilium.applications.trials.contract.documents import TrialRegistration
 from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import Course
 from consilium.applications.trials.formats.randomisation_file import letters
-from consilium.applications.trials.operations.data_import import Taken
-from consilium.applications.trials.operations.queries import Known
+from consilium.applications.trials.operations.data_import import ImportResult
+from consilium.applications.trials.operations.queries import TrialOverview
 from consilium.applications.trials.operations.results import Row, Summary
 from consilium.applications.trials.operations.safety import Safety
 
 
 def shown(
-    known: Known, registered: Sequence[TrialRegistration], reactions: Mapping[bytes, Reaction], now_ms: int
+    known: TrialOverview,
+    registered: Sequence[TrialRegistration],
+    reactions: Mapping[bytes, Reaction],
+    now_ms: int,
 ) -> Answer:
     """Format a trial's roles, progress and notable facts at `now_ms`."""
     trial, course = known.trial, known.course
@@ -61,7 +64,7 @@ def shown(
     )
 
 
-def facts(known: Known, registered: Sequence[TrialRegistration], late: int) -> list[str]:
+def facts(known: TrialOverview, registered: Sequence[TrialRegistration], late: int) -> list[str]:
     """List the facts that a reader of the results should know, such as late registration or changed outcomes."""
     course, found = known.course, []
     days = known.registered_after_days
@@ -137,7 +140,7 @@ def results(rows: Sequence[Row]) -> Answer:
 
 
 def _page(
-    known: Known, registered: Sequence[TrialRegistration], late: Sequence[str], rows: Sequence[Any]
+    known: TrialOverview, registered: Sequence[TrialRegistration], late: Sequence[str], rows: Sequence[Any]
 ) -> Any:
     from rich.console import Group
 
@@ -164,7 +167,7 @@ def _summary(one: Summary | None) -> str:
     )
 
 
-def taken(found: Sequence[Taken]) -> Answer:
+def taken(found: Sequence[ImportResult]) -> Answer:
     """Format the result of a data import. The exit status is an error if any value was rejected."""
     refused = [(one.item, one.refusal) for one in found if one.refusal is not None]
     new = sum(one.entry is not None for one in found)

@@ -11,7 +11,7 @@ from consilium.appkit import Node, argument, folder_of, identifier, option
 from consilium.applications.trials.contract.trial import UNKNOWN
 from consilium.applications.trials.operations import national_identifiers
 from consilium.applications.trials.operations.national_identifiers import Tagger
-from consilium.applications.trials.store import Book
+from consilium.applications.trials.store import SiteLog
 from consilium.client import Session, patients, private_folder, read_given
 from consilium.formats import OfficialNumber, as_utf8, official_number
 from consilium.ledger.api import Refused
@@ -47,16 +47,16 @@ Text = Annotated[Path, argument("FILE", "The file.")]
 Reason = Annotated[str, option("--reason TEXT", "Why.")]
 
 
-def book_of(chosen: Node, trial: bytes, path: Path | None) -> Book:
+def book_of(chosen: Node, trial: bytes, path: Path | None) -> SiteLog:
     """Return the site log at `path`, or else the trial's default log in the node's folder."""
     if path is None:
         folder = (folder_of(chosen) or Path()) / FOLDER
         private_folder(folder)
         path = folder / f"{trial.hex()}.book"
-    return Book(path)
+    return SiteLog(path)
 
 
-def whose(book: Book, text: str) -> bytes:
+def participant_id(book: SiteLog, text: str) -> bytes:
     """Resolve a participant's name or id to their id. Raises `trials.unknown` if there is no match."""
     known = book.person(text)
     if known is not None:

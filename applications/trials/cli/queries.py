@@ -177,7 +177,7 @@ async def lots_(
 @unsigned
 async def mine(session: Session, code: CodeArgument) -> Answer:
     """Show which consent form you signed for your trial, and whether there is a newer one."""
-    _, one = await queries.speaker(session, participant_key.read(code))
+    _, one = await queries.participant_for_key(session, participant_key.read(code))
     course, now_ms = await queries.course(session, one.trial), await session.tip_ms()
     current, forms = documents.in_force(course, now_ms), await queries.forms(session, one.trial)
     value: dict[str, Any] = {"trial": one.trial.hex(), "state": one.state, "signed": one.form}
@@ -200,7 +200,7 @@ async def renew(session: Session, code: CodeArgument, form: FormOption = None) -
     Read the form first: `mine` tells you where to get it.
     """
     own = participant_key.read(code)
-    who, one = await queries.speaker(session, own)
+    who, one = await queries.participant_for_key(session, own)
     now_ms = await session.tip_ms()
     form = queries.form_to_sign(await queries.course(session, one.trial), form, now_ms)
     until_ms = now_ms + DAY_MS
@@ -217,7 +217,7 @@ async def leave(session: Session, code: CodeArgument) -> Answer:
     Data that has already been recorded is kept, and no more is added.
     """
     own = participant_key.read(code)
-    who, one = await queries.speaker(session, own)
+    who, one = await queries.participant_for_key(session, own)
     if one.state == "left":
         return Answer({"left_ms": one.since_ms}, f"you left the trial at {when(one.since_ms)}")
     act = own.leave(session.chain_id, until_ms=await session.tip_ms() + DAY_MS, participant=who)

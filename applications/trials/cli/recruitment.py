@@ -29,7 +29,7 @@ from consilium.applications.trials.cli.parsers import BookOption, TrialArgument
 from consilium.applications.trials.model import eligibility
 from consilium.applications.trials.model.private_data import REACH_CHARS_MAX
 from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.operations.recruiting import Invited
+from consilium.applications.trials.operations.recruiting import PatientInvitation
 from consilium.client import Session, read_given
 from consilium.contracts.api import SMALLEST
 from consilium.ledger.api import DIGEST_BYTES, Refused
@@ -183,5 +183,5 @@ def _many(least: int) -> str:
     return f"at least {least}" if least else f"less than {SMALLEST}"
 
 
-def _said_yes(one: Invited) -> bool:
+def _said_yes(one: PatientInvitation) -> bool:
     return one.said is not None and one.said.sealed is not None

@@ -159,7 +159,7 @@ async def enrol(
     excluding trial. No match means only *not known to be enrolled*.
     """
     async with parsers.book_of(chosen, trial, book_file) as book:
-        participant = parsers.whose(book, who)
+        participant = parsers.participant_id(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
     async with parsers.tagging(session, number, [find(one) for one in custodian or ()]) as tag:
         done = await client.enrol(session, participant, tag)
@@ -190,7 +190,7 @@ async def randomise(
     The unblinded statistician then sends the arm to the pharmacy.
     """
     async with parsers.book_of(chosen, trial, book_file) as book:
-        participant = parsers.whose(book, who)
+        participant = parsers.participant_id(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
     done = await client.randomise(session, participant, stratum)
     one = await queries.participant(session, participant)
@@ -219,7 +219,7 @@ async def discharge(
 ) -> Answer:
     """Withdraw a participant on the site's initiative. Data that is already recorded is kept."""
     async with parsers.book_of(chosen, trial, book_file) as book:
-        participant = parsers.whose(book, who)
+        participant = parsers.participant_id(book, who)
     done = await client.discharge(session, participant)
     return Answer({"participant": participant.hex(), **committed(done)}, f"{who} is withdrawn from the trial")
 
@@ -243,7 +243,7 @@ async def enter(
     """Write a value to the site's log. Use `record` to submit new entries to the ledger."""
     async with parsers.book_of(chosen, trial, book_file) as book:
         entry = await data_entry.enter(
-            session, book, parsers.whose(book, who), what, value, by=by, signer=signer
+            session, book, parsers.participant_id(book, who), what, value, by=by, signer=signer
         )
     return Answer(
         {"entry": entry.number, "what": what, "value": value}, f"entry {entry.number}: {what} is {value}"
@@ -293,7 +293,7 @@ async def grown(
     the ledger after `hand-over`.
     """
     async with parsers.book_of(chosen, trial, book_file) as book:
-        own = await data_entry.grown(session, book, parsers.whose(book, who), by=by, form=form)
+        own = await data_entry.grown(session, book, parsers.participant_id(book, who), by=by, form=form)
     return Answer(
         {"code": own.code}, f"{who} has consented in person. Their own participant code: {own.code}"
     )
@@ -314,7 +314,7 @@ async def hand_over(
     """
     async with parsers.book_of(chosen, trial, book_file) as book:
         for one in who:
-            await client.consent(session, data_entry.own_consent(book, parsers.whose(book, one)))
+            await client.consent(session, data_entry.own_consent(book, parsers.participant_id(book, one)))
     return Answer({"handed_over": len(who)}, f"{len(who)} participants now use their own codes")
 
 

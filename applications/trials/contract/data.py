@@ -28,9 +28,9 @@ from consilium.applications.trials.contract.trial import (
     Root,
     Told,
     Trial,
-    course_of,
     own_trial,
     place_of,
+    progress_of,
     require_open,
     site_of,
     trial_of,
@@ -202,7 +202,7 @@ def record(body: Record, context: OperationContext) -> None:
 
 def plan(body: Plan, context: OperationContext) -> None:
     """Execute `trials.plan`, whose rules are described at `Plan`."""
-    own, course = own_trial(context, body.trial), course_of(context.state, body.trial)
+    own, course = own_trial(context, body.trial), progress_of(context.state, body.trial)
     seeders = own.drawing.seeders if own.drawing else []
     seeds = [SEEDS.get(context.state, body.trial, one) for one in seeders]
     if any(one is not None and one.seed is not None for one in seeds):
@@ -221,7 +221,7 @@ def lock(body: Lock, context: OperationContext) -> None:
 def report(body: Report, context: OperationContext) -> None:
     """Execute `trials.report`, whose rules are described at `Report`."""
     state, own = context.state, own_trial(context, body.trial)
-    course = course_of(state, body.trial)
+    course = progress_of(state, body.trial)
     require_ready(own, course)
     if documents.served(state, body.document).publisher != own.owner:
         raise NOT_YOURS("the report must be published by the sponsor")

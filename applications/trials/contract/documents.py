@@ -23,9 +23,9 @@ from consilium.applications.trials.contract.trial import (
     Outcomes,
     Paper,
     Told,
-    course_of,
     own_trial,
     place_of,
+    progress_of,
     require_sender,
     trial_of,
 )
@@ -195,7 +195,7 @@ def submit(body: Submit, context: OperationContext) -> None:
     """Execute `trials.submit`, whose rules are described at `Submit`."""
     state = context.state
     own = own_trial(context, body.trial)
-    course = course_of(state, body.trial)
+    course = progress_of(state, body.trial)
     count = course.protocols if body.paper == "protocol" else course.drafts
     if body.version != count + 1:
         raise NOT_NEXT(f"it has {count} versions")
@@ -215,32 +215,32 @@ def submit(body: Submit, context: OperationContext) -> None:
 
 def approve(body: Approve, context: OperationContext) -> None:
     """Execute `trials.approve`, whose rules are described at `Approve`."""
-    paper = _judged(body, context)
+    paper = _paper_for_committee(body, context)
     if paper.approved_ms is not None:
         raise APPROVED_ALREADY(f"{body.paper} {body.version}")
-    course = course_of(context.state, body.trial)
+    course = progress_of(context.state, body.trial)
     if body.paper == "protocol":
         course = msgspec.structs.replace(course, protocol=max(body.version, course.protocol or 0))
     elif not course.forms:
         first = InForce(body.version, context.time_ms, None)
         course = msgspec.structs.replace(course, forms=[first])
     _put(body, msgspec.structs.replace(paper, approved_ms=context.time_ms), course, context)
-    _tell(body, APPROVED, context)
+    _emit_review_event(body, APPROVED, context)
 
 
 def revoke(body: Revoke, context: OperationContext) -> None:
     """Execute `trials.revoke`, whose rules are described at `Revoke`."""
-    paper = _judged(body, context)
+    paper = _paper_for_committee(body, context)
     if paper.approved_ms is None or paper.revoked_ms is not None:
         raise NOT_APPROVED(f"{body.paper} {body.version}")
-    course = course_of(context.state, body.trial)
+    course = progress_of(context.state, body.trial)
     if body.paper == "form":
         left = [one for one in course.forms if one.form != body.version]
         course = msgspec.structs.replace(course, forms=left)
     elif course.protocol == body.version:
         course = msgspec.structs.replace(course, protocol=None)
     _put(body, msgspec.structs.replace(paper, revoked_ms=context.time_ms), course, context)
-    _tell(body, REVOKED, context)
+    _emit_review_event(body, REVOKED, context)
 
 
 def enforce(body: Enforce, context: OperationContext) -> None:
@@ -249,7 +249,7 @@ def enforce(body: Enforce, context: OperationContext) -> None:
     paper = paper_of(context.state, body.trial, "form", body.version)
     if paper.approved_ms is None or paper.revoked_ms is not None:
         raise NOT_APPROVED(f"form {body.version}")
-    course = course_of(context.state, body.trial)
+    course = progress_of(context.state, body.trial)
     last = course.forms[-1] if course.forms else None
     if last is not None and body.version <= last.form:
         raise FORM_OVER(f"form {last.form} is the newest")
@@ -267,7 +267,7 @@ def enforce(body: Enforce, context: OperationContext) -> None:
 def register(body: Register, context: OperationContext) -> None:
     """Execute `trials.register`, whose rules are described at `Register`."""
     state, own = context.state, own_trial(context, body.trial)
-    course = course_of(state, body.trial)
+    course = progress_of(state, body.trial)
     if documents.served(state, body.document).publisher != own.owner:
         raise NOT_YOURS("the registration must be published by the sponsor")
     if course.locked_ms is not None and course.outcomes is not None:
@@ -286,7 +286,7 @@ def register(body: Register, context: OperationContext) -> None:
     REGISTERED.emit(context, [body.trial, own.owner], Told(body.trial, number))
 
 
-def _judged(body: Approve | Revoke, context: OperationContext) -> TrialPaper:
+def _paper_for_committee(body: Approve | Revoke, context: OperationContext) -> TrialPaper:
     require_sender(context, trial_of(context.state, body.trial).committee, "ethics committee")
     return paper_of(context.state, body.trial, body.paper, body.version)
 
@@ -296,6 +296,6 @@ def _put(body: Approve | Revoke, paper: TrialPaper, course: Course, context: Ope
     COURSES.put(context.state, course, body.trial)
 
 
-def _tell(body: Approve | Revoke, kind: EventKind, context: OperationContext) -> None:
+def _emit_review_event(body: Approve | Revoke, kind: EventKind, context: OperationContext) -> None:
     owner = trial_of(context.state, body.trial).owner
     kind.emit(context, [body.trial, owner, context.sender], Told(body.trial, body.version))

@@ -21,7 +21,7 @@ from consilium.applications.trials.contract.trial import (
     Number,
     Site,
     Told,
-    course_of,
+    progress_of,
     require_open,
     require_sender,
     site_of,
@@ -186,7 +186,7 @@ def require_taking_part(one: Participant, course: Course, time_ms: int) -> None:
         raise NO_CONSENT(f"form {missing.form} was to be signed by {missing.again_by_ms} ms")
 
 
-def require_standing(site: Site) -> None:
+def require_active_site(site: Site) -> None:
     """Raise `trials.unknown` if the site is closed to enrolment."""
     if site.ended_ms is not None:
         raise UNKNOWN("the site is closed to enrolment")
@@ -203,7 +203,7 @@ def consent(body: Consent, context: OperationContext) -> None:
     before = PARTICIPANTS.get(state, body.participant)
     if before is None:
         require_sender(context, body.site, "site")
-        require_standing(site_of(state, body.trial, body.site))
+        require_active_site(site_of(state, body.trial, body.site))
         if body.participant != participant_of(body.key):
             raise TAKEN("the participant id does not match the key")
         before = Participant(body.trial, body.site, body.key, body.form, "consented", context.time_ms)
@@ -226,7 +226,7 @@ def enrol(body: Enrol, context: OperationContext) -> None:
     state, one = context.state, known(context.state, body.participant)
     require_sender(context, one.site, "site")
     trial, course = trial_of(state, one.trial), require_open(context, one.trial)
-    require_standing(site_of(state, one.trial, one.site))
+    require_active_site(site_of(state, one.trial, one.site))
     if one.state != "consented":
         raise LEFT() if one.state == "left" else ENROLLED_ALREADY(body.participant.hex())
     if trial.drawing is not None and course.root is None:
@@ -269,7 +269,7 @@ def _end(participant: bytes, one: Participant, context: OperationContext) -> Non
     """Withdraw a participant, so that no further data or allocation is added for them."""
     if one.state == "left":
         raise LEFT(f"at {one.since_ms} ms")
-    course = course_of(context.state, one.trial)
+    course = progress_of(context.state, one.trial)
     if one.state == "enrolled":
         COURSES.put(context.state, msgspec.structs.replace(course, left=course.left + 1), one.trial)
     ended = msgspec.structs.replace(one, state="left", since_ms=context.time_ms)

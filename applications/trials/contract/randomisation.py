@@ -36,9 +36,9 @@ from consilium.applications.trials.contract.trial import (
     Number,
     Root,
     Told,
-    course_of,
     drawing_of,
     place_of,
+    progress_of,
     require_open,
     require_sender,
     site_of,
@@ -197,7 +197,7 @@ REVEALED: Final = EventKind("trials.revealed", Told)
 
 def commit(body: Commit, context: OperationContext) -> None:
     """Execute `trials.commit`, whose rules are described at `Commit`."""
-    trial, drawing = _of(body.trial, context)
+    trial, drawing = _sponsor_and_drawing(body.trial, context)
     if context.sender not in drawing.seeders:
         raise NOT_YOURS("this institution is not one of the two seed providers")
     before = SEEDS.get(context.state, body.trial, context.sender)
@@ -210,9 +210,9 @@ def commit(body: Commit, context: OperationContext) -> None:
 
 def draw(body: Draw, context: OperationContext) -> None:
     """Execute `trials.draw`, whose rules are described at `Draw`."""
-    owner, drawing = _of(body.trial, context)
+    owner, drawing = _sponsor_and_drawing(body.trial, context)
     require_sender(context, drawing.keeper, "keeper")
-    course = course_of(context.state, body.trial)
+    course = progress_of(context.state, body.trial)
     if course.root is not None:
         raise TAKEN("the allocation list is already committed")
     missing = [one for one in drawing.seeders if SEEDS.get(context.state, body.trial, one) is None]
@@ -226,7 +226,7 @@ def randomise(body: Randomise, context: OperationContext) -> None:
     """Execute `trials.randomise`, whose rules are described at `Randomise`."""
     state, one = context.state, known(context.state, body.participant)
     require_sender(context, one.site, "site")
-    _, drawing = _of(one.trial, context)
+    _, drawing = _sponsor_and_drawing(one.trial, context)
     course = require_open(context, one.trial)
     require_taking_part(one, course, context.time_ms)
     if one.place is not None:
@@ -254,7 +254,7 @@ def randomise(body: Randomise, context: OperationContext) -> None:
 def assign(body: Assign, context: OperationContext) -> None:
     """Execute `trials.assign`, whose rules are described at `Assign`."""
     one = _placed(body.participant, context)
-    _, drawing = _of(one.trial, context)
+    _, drawing = _sponsor_and_drawing(one.trial, context)
     require_sender(context, drawing.keeper, "keeper")
     PARTICIPANTS.put(context.state, msgspec.structs.replace(one, sealed=body.sealed), body.participant)
     told = [one.dispenser or one.site, drawing.desk]
@@ -264,7 +264,7 @@ def assign(body: Assign, context: OperationContext) -> None:
 def unblind(body: Unblind, context: OperationContext) -> None:
     """Execute `trials.unblind`, whose rules are described at `Unblind`."""
     one = _placed(body.participant, context)
-    _, drawing = _of(one.trial, context)
+    _, drawing = _sponsor_and_drawing(one.trial, context)
     require_sender(context, drawing.desk, "emergency desk")
     if body.hour_ms % HOUR_MS or body.hour_ms > context.time_ms:
         raise BAD_HOUR(f"{body.hour_ms} ms")
@@ -273,16 +273,16 @@ def unblind(body: Unblind, context: OperationContext) -> None:
     committee = trial_of(context.state, one.trial).committee
     opened = TrialOpening(body.hour_ms, context.time_ms, drawing.desk, committee, body.sealed)
     OPENINGS.put(context.state, opened, body.participant)
-    course = course_of(context.state, one.trial)
+    course = progress_of(context.state, one.trial)
     COURSES.put(context.state, msgspec.structs.replace(course, opened=course.opened + 1), one.trial)
     UNBLINDED.emit(context, [body.participant, one.trial, one.site, committee], Told(one.trial))
 
 
 def interim(body: Interim, context: OperationContext) -> None:
     """Execute `trials.interim`, whose rules are described at `Interim`."""
-    _, drawing = _of(body.trial, context)
+    _, drawing = _sponsor_and_drawing(body.trial, context)
     require_sender(context, drawing.keeper, "keeper")
-    course = course_of(context.state, body.trial)
+    course = progress_of(context.state, body.trial)
     if body.number != course.interims + 1:
         raise NOT_NEXT(f"there are {course.interims}")
     said = InterimList(context.time_ms, drawing.monitors, body.sealed)
@@ -294,10 +294,10 @@ def interim(body: Interim, context: OperationContext) -> None:
 def reveal(body: Reveal, context: OperationContext) -> None:
     """Execute `trials.reveal`, whose rules are described at `Reveal`."""
     state = context.state
-    owner, drawing = _of(body.trial, context)
+    owner, drawing = _sponsor_and_drawing(body.trial, context)
     if context.sender not in (body.seeder, drawing.keeper):
         raise NOT_YOURS("only the seed's provider or the unblinded statistician can reveal it")
-    course = course_of(state, body.trial)
+    course = progress_of(state, body.trial)
     _require_ready(course)
     known_seed = SEEDS.get(state, body.trial, body.seeder)
     if known_seed is None or sha256(body.seed).digest() != known_seed.commitment:
@@ -319,7 +319,7 @@ def _require_ready(course: Course) -> None:
         raise NO_PLAN("; ".join(missing))
 
 
-def _of(trial: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
+def _sponsor_and_drawing(trial: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
     """Return a trial's sponsor and its randomisation settings."""
     found = trial_of(context.state, trial)
     return found.owner, drawing_of(found)

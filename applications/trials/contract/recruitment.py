@@ -12,7 +12,7 @@ from typing import Annotated, Final
 import msgspec
 
 from consilium.applications.trials.contract.documents import NOT_APPROVED, in_force
-from consilium.applications.trials.contract.participants import participant_of, require_standing
+from consilium.applications.trials.contract.participants import participant_of, require_active_site
 from consilium.applications.trials.contract.trial import (
     SITES,
     TAKEN,
@@ -212,7 +212,7 @@ def answer(body: Answer, context: OperationContext) -> None:
     if body.sealed is not None:
         if context.time_ms >= asked.until_ms:
             raise CALL_OVER(f"it ended at {asked.until_ms} ms")
-        require_standing(site_of(state, asked.trial, body.site))
+        require_active_site(site_of(state, asked.trial, body.site))
     bare = msgspec.structs.replace(body, act=None)
     carried.require(body.act, "trials.answer", bare, body.key, context, once=True)
     until_ms = context.time_ms + ANSWERED_MS

@@ -247,7 +247,7 @@ def trial_of(state: StateReader, trial: bytes) -> Trial:
     return known
 
 
-def course_of(state: StateReader, trial: bytes) -> Course:
+def progress_of(state: StateReader, trial: bytes) -> Course:
     """Return a trial's progress."""
     return COURSES.get(state, trial) or Course()
 
@@ -274,7 +274,7 @@ def require_sender(context: OperationContext, who: bytes, part: str) -> None:
 
 def require_open(context: OperationContext, trial: bytes) -> Course:
     """Return a trial's progress. Raises `trials.locked` if its data is locked."""
-    course = course_of(context.state, trial)
+    course = progress_of(context.state, trial)
     if course.locked_ms is not None:
         raise LOCKED(f"since {course.locked_ms} ms")
     return course

@@ -31,7 +31,7 @@ HOW: Final = (
 )
 
 
-class Missing(Exception):
+class SeedsMissing(Exception):
     """The lists cannot be verified because not all seeds have been revealed."""
 
 
@@ -103,7 +103,7 @@ def check(raw: bytes) -> int:
     known = {sha256(one).digest(): one for one in revealed}
     seeds = [known[one] for one in committed if one in known]
     if len(seeds) < len(committed):
-        raise Missing(f"{len(committed) - len(seeds)} of {len(committed)} seeds are missing")
+        raise SeedsMissing(f"{len(committed) - len(seeds)} of {len(committed)} seeds are missing")
     secret = lists.secret_of(seeds)
     for stratum, given in file.lists.items():
         design = Design(list(file.shares), list(file.blocks or (file.block or 0,)), 1, len(given))

@@ -97,7 +97,7 @@ def leaf(salt: bytes, stratum: int, place: int, arm: int) -> bytes:
     return salt + f"|{stratum}|{place}|{arm}".encode()
 
 
-def stands(
+def verify_allocation(
     root: bytes, design: Design, salt: bytes, stratum: int, place: int, arm: int, proof: InclusionProof
 ) -> bool:
     """Verify that the committed list has this arm at this position."""

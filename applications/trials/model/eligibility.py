@@ -89,7 +89,7 @@ def read(raw: bytes) -> Criteria:
     return found
 
 
-def fits(criteria: Criteria, chart: Sequence[Resource], today: date) -> bool:
+def is_eligible(criteria: Criteria, chart: Sequence[Resource], today: date) -> bool:
     """Return whether a patient's chart meets the criteria. A deceased patient is never eligible."""
     people = [one for one in chart if one.get("resourceType") == "Patient"]
     if any(one.get("deceasedBoolean") is True or one.get("deceasedDateTime") for one in people):

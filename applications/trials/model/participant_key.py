@@ -22,7 +22,7 @@ LINK: Final = "consilium:trial/"
 _SIGNING: Final = Tag("consilium/trials/slip/1")
 
 
-class Slip:
+class ParticipantKey:
     """A participant's secret code and the signing key derived from it."""
 
     def __init__(self, secret: bytes) -> None:
@@ -72,11 +72,11 @@ class Slip:
         return "Slip(…)"
 
 
-def new() -> Slip:
+def new() -> ParticipantKey:
     """Generate a new participant key."""
-    return Slip(random(secret_codes.SECRET_BYTES))
+    return ParticipantKey(random(secret_codes.SECRET_BYTES))
 
 
-def read(text: str) -> Slip:
+def read(text: str) -> ParticipantKey:
     """Parse a typed code or QR code link. Raises `trials.bad_code` if it is invalid."""
-    return Slip(secret_codes.read_slip(WORD, text, BAD_CODE))
+    return ParticipantKey(secret_codes.read_slip(WORD, text, BAD_CODE))

@@ -18,10 +18,10 @@ from consilium.applications.trials.contract.trial import LOCKED, NOT_YOURS, Cour
 from consilium.applications.trials.errors import BAD_TEXT, BROKEN_TRAIL, ENTERED_ALREADY, NOT_OF_AGE, OF_AGE
 from consilium.applications.trials.model import audit_trail, participant_key as slips
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
-from consilium.applications.trials.model.participant_key import Slip
+from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.applications.trials.model.private_data import DataText, Entry, unseal
 from consilium.applications.trials.operations import queries
-from consilium.applications.trials.store import Book
+from consilium.applications.trials.store import SiteLog
 from consilium.client import (
     Carried,
     RpcClient,
@@ -38,7 +38,7 @@ OWN_CONSENT_MS: Final = 400 * DAY_MS
 RECENT_S: Final = 1.0
 
 
-class Recent:
+class ParticipantCache:
     """A one-second cache of one participant's ledger state, so that an import does not query it for every value."""
 
     def __init__(self) -> None:
@@ -55,21 +55,21 @@ class Recent:
 
 async def enter(
     session: Session,
-    book: Book,
+    book: SiteLog,
     participant: bytes,
     what: str,
     value: str,
     *,
     by: str,
     signer: Wallet | None = None,
-    recent: Recent | None = None,
+    recent: ParticipantCache | None = None,
 ) -> Entry:
     """Add a participant's value to the site's log. `by` names who enters it, and `signer` optionally signs it.
 
     Raises:
         Refused: `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age` or `trials.entered_already`.
     """
-    one, course, now_ms = await (recent or Recent()).of(session, participant)
+    one, course, now_ms = await (recent or ParticipantCache()).of(session, participant)
     participants.require_taking_part(one, course, now_ms)
     require_own_consent(book, participant, now_ms)
     _require_new(book, participant, what)
@@ -78,14 +78,14 @@ async def enter(
 
 async def correct(
     session: Session,
-    book: Book,
+    book: SiteLog,
     number: int,
     value: str,
     *,
     by: str,
     reason: str,
     signer: Wallet | None = None,
-    recent: Recent | None = None,
+    recent: ParticipantCache | None = None,
 ) -> Entry:
     """Add a correction and keep the original entry. Repeating the same correction has no effect.
 
@@ -95,7 +95,7 @@ async def correct(
     if not 0 < number <= len(book.entries):
         raise BROKEN_TRAIL(f"there is no entry {number}; the log has {len(book.entries)}")
     before = book.entries[number - 1]
-    _, _, now_ms = await (recent or Recent()).of(session, before.participant)
+    _, _, now_ms = await (recent or ParticipantCache()).of(session, before.participant)
     last = book.standing[before.participant, before.what]
     if (last.of, last.value, last.reason, last.by) == (number, value, reason.strip(), by):
         return last
@@ -113,8 +113,8 @@ async def correct(
 
 
 async def grown(
-    session: Session, book: Book, participant: bytes, *, by: str, form: int | None = None
-) -> Slip:
+    session: Session, book: SiteLog, participant: bytes, *, by: str, form: int | None = None
+) -> ParticipantKey:
     """Record the own consent of a participant who has come of age, and return their new key.
 
     The key becomes valid on the ledger when `own_consent` is submitted. Submit those together on the first day of a
@@ -157,7 +157,7 @@ def _quarter_day_after(time_ms: int) -> int:
     return day_ms
 
 
-def own_consent(book: Book, participant: bytes) -> Carried[participants.Consent]:
+def own_consent(book: SiteLog, participant: bytes) -> Carried[participants.Consent]:
     """Return the signed consent of a participant who has come of age. Raises `trials.no_consent` if there is none."""
     found = [one for one in book.entries if (one.participant, one.what) == (participant, OWN_CONSENT)]
     if not found:
@@ -165,7 +165,7 @@ def own_consent(book: Book, participant: bytes) -> Carried[participants.Consent]
     return carried.read(found[-1].value.encode(), "trials.consent", participants.Consent)
 
 
-def require_own_consent(book: Book, participant: bytes, now_ms: int) -> None:
+def require_own_consent(book: SiteLog, participant: bytes, now_ms: int) -> None:
     """Raise `trials.of_age` if a participant has come of age and has only a parent's consent."""
     person = book.people.get(participant)
     if person is None or person.of_age_ms is None or now_ms < person.of_age_ms:
@@ -185,7 +185,7 @@ async def _own(session: Session, participant: bytes) -> tuple[participants.Parti
     return one, course, await session.tip_ms()
 
 
-def _require_new(book: Book, participant: bytes, what: str) -> None:
+def _require_new(book: SiteLog, participant: bytes, what: str) -> None:
     """Reject a second entry for the same item, which would count twice and change the value without a reason."""
     if what == OWN_CONSENT:
         raise BAD_TEXT(f"`{what}` is written by `consilium trials grown`: give the value another name")
@@ -195,7 +195,7 @@ def _require_new(book: Book, participant: bytes, what: str) -> None:
 
 
 async def _add(
-    book: Book,
+    book: SiteLog,
     signer: Wallet | None,
     *,
     participant: bytes,
@@ -252,11 +252,11 @@ async def _require_staff(session: Session, site: bytes, entries: Sequence[Entry]
     for one in entries:
         entry = known.get(one.key) if one.key is not None else None
         if one.key is not None and (
-            entry is None or entry.identity not in staff or not _spoke(entry, one.at_ms)
+            entry is None or entry.identity not in staff or not _was_valid(entry, one.at_ms)
         ):
             raise BROKEN_TRAIL(f"entry {one.number} was not signed with a valid key of the site's staff")
 
 
-def _spoke(entry: identity.KeyEntry, at_ms: int) -> bool:
+def _was_valid(entry: identity.KeyEntry, at_ms: int) -> bool:
     ends = [one for one in (entry.revoked_ms, entry.not_after) if one is not None]
     return entry.added_ms <= at_ms < min(ends, default=at_ms + 1)

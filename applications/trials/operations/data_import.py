@@ -15,13 +15,13 @@ from consilium.applications.trials.formats.odm import Item
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.model.private_data import Entry
 from consilium.applications.trials.operations import data_entry
-from consilium.applications.trials.store import Book
+from consilium.applications.trials.store import SiteLog
 from consilium.client import Session
 from consilium.ledger.api import Refused
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class ImportResult:
     """The result of importing one value. `entry` is None if it was already recorded or was rejected."""
 
     item: Item
@@ -29,7 +29,7 @@ class Taken:
     refusal: Refused | None = None
 
 
-async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Taken]:
+async def take(session: Session, book: SiteLog, items: Iterable[Item]) -> list[ImportResult]:
     """Import values, matching each subject to a participant in the site's log by name or id."""
     # Match spreadsheet names case-insensitively, or `Pain` could differ from `pain` without needing a reason.
     called = {what.casefold(): what for _, what in book.standing}
@@ -41,26 +41,28 @@ async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Take
     trails: dict[tuple[bytes, str], deque[Entry]] = defaultdict(deque)
     for entry in book.entries:
         trails[entry.participant, entry.what].append(entry)
-    found: list[Taken] = []
-    recent = data_entry.Recent()
+    found: list[ImportResult] = []
+    recent = data_entry.ParticipantCache()
     for item in told:
         left[item.subject, item.what] -= 1
         who = _whose(book, item)
         is_last = not left[item.subject, item.what]
         if who is not None and _was_taken(trails[who, item.what], item, is_last=is_last):
-            found.append(Taken(item))
+            found.append(ImportResult(item))
             continue
         for one in _parts(book, who, item):
             try:
-                found.append(Taken(one, await _take(session, book, one, recent)))
+                found.append(ImportResult(one, await _take(session, book, one, recent)))
             except Refused as refusal:
                 if not refusal.code.startswith("trials."):
                     raise
-                found.append(Taken(one, refusal=refusal))
+                found.append(ImportResult(one, refusal=refusal))
     return found
 
 
-async def _take(session: Session, book: Book, item: Item, recent: data_entry.Recent) -> Entry | None:
+async def _take(
+    session: Session, book: SiteLog, item: Item, recent: data_entry.ParticipantCache
+) -> Entry | None:
     """Import one value. Raises `trials.unknown`, or the errors of `data_entry.enter` and `data_entry.correct`."""
     who = _whose(book, item)
     if who is None:
@@ -75,7 +77,7 @@ async def _take(session: Session, book: Book, item: Item, recent: data_entry.Rec
     )
 
 
-def _whose(book: Book, item: Item) -> bytes | None:
+def _whose(book: SiteLog, item: Item) -> bytes | None:
     person = book.person(item.subject)
     with suppress(ValueError):
         person = person or book.people.get(bytes.fromhex(item.subject))
@@ -97,7 +99,7 @@ def _was_taken(trail: deque[Entry], item: Item, *, is_last: bool) -> bool:
     return False
 
 
-def _parts(book: Book, who: bytes | None, item: Item) -> Iterator[Item]:
+def _parts(book: SiteLog, who: bytes | None, item: Item) -> Iterator[Item]:
     """Expand the removal of a subject, event, form or group into a removal of each of its values."""
     if not item.is_whole or who is None:
         yield item

@@ -9,14 +9,14 @@ from consilium.applications.trials.contract import data, documents, participants
 from consilium.applications.trials.contract.data import Reaction, TrialBatch
 from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import Course, Site, Trial, place_of
-from consilium.applications.trials.model.participant_key import Slip
+from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.client import Session, events_of, first_position
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class TrialOverview:
     """A trial with its progress and its sites, keyed by id."""
 
     id: bytes
@@ -38,14 +38,14 @@ class Known:
         )
 
 
-async def look(session: Session, which: bytes) -> Known:
+async def look(session: Session, which: bytes) -> TrialOverview:
     """Return a trial with its progress and sites. Raises `trials.unknown` if it does not exist."""
     found = await session.state(trial.TRIALS, which)
     if found is None:
         raise trial.UNKNOWN(which.hex())
     places = await subjects(session, which, trial.ADMITTED.name, 2)
     sites = {one: site for one in places if (site := await session.state(trial.SITES, which, one))}
-    return Known(which, found, await course(session, which), sites)
+    return TrialOverview(which, found, await course(session, which), sites)
 
 
 async def course(session: Session, which: bytes) -> Course:
@@ -84,7 +84,7 @@ async def participant(session: Session, who: bytes) -> Participant:
     return found
 
 
-async def speaker(session: Session, own: Slip) -> tuple[bytes, Participant]:
+async def participant_for_key(session: Session, own: ParticipantKey) -> tuple[bytes, Participant]:
     """Return the participant that an original or replacement key belongs to. Raises `trials.no_consent`."""
     later = await session.state(participants.SPEAKERS, own.participant)
     who = own.participant if later is None else later.participant

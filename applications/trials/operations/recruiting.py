@@ -27,10 +27,10 @@ from consilium.applications.trials.contract.trial import NOT_YOURS, UNKNOWN
 from consilium.applications.trials.errors import NOT_INVITED
 from consilium.applications.trials.model import eligibility
 from consilium.applications.trials.model.eligibility import Criteria
-from consilium.applications.trials.model.participant_key import Slip
+from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.applications.trials.model.private_data import ReachText, unseal
 from consilium.applications.trials.operations import publishing, queries
-from consilium.applications.trials.store import Book
+from consilium.applications.trials.store import SiteLog
 from consilium.client import (
     Session,
     Wallet,
@@ -55,7 +55,7 @@ _OPEN: Final = Tag("consilium/trials/invitation/1")
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class PublishedCriteria:
     """A trial's published eligibility criteria."""
 
     document: bytes
@@ -64,13 +64,13 @@ class Call:
 
 
 @dataclass(frozen=True, slots=True)
-class Invited:
+class PatientInvitation:
     """An invitation as its patient sees it. `said` is their answer, if any."""
 
     id: bytes
     about: Invitation
     criteria: Criteria
-    own: Slip
+    own: ParticipantKey
     said: Willing | None
 
     def says_yes(self, time_ms: int) -> bool:
@@ -103,7 +103,7 @@ async def publish(session: Session, trial: bytes, raw: bytes) -> bytes:
     return await publishing.publish(session, "call", msgspec.json.encode(criteria), "application/json")
 
 
-async def call_of(session: Session, document: bytes) -> Call:
+async def call_of(session: Session, document: bytes) -> PublishedCriteria:
     """Fetch and parse published eligibility criteria. Raises `trials.no_call` or `documents.*`."""
     about, raw = await documents.fetch(session.rpc, document)
     if about.name != recruitment.CALL:
@@ -114,10 +114,10 @@ async def call_of(session: Session, document: bytes) -> Call:
         raise recruitment.NO_CALL(refusal.detail) from None
     if not criteria.trial:
         raise recruitment.NO_CALL("it names no trial")
-    return Call(document, bytes.fromhex(criteria.trial), criteria)
+    return PublishedCriteria(document, bytes.fromhex(criteria.trial), criteria)
 
 
-async def counts(session: Session, call: Call) -> dict[bytes, Fitting]:
+async def counts(session: Session, call: PublishedCriteria) -> dict[bytes, Fitting]:
     """Return each institution's published count of eligible patients."""
     said = await queries.subjects(session, call.trial, recruitment.FITTING_COUNTED.name, 1)
     found = [await session.state(recruitment.FITTING, call.document, one) for one in said]
@@ -151,13 +151,15 @@ async def _reach(session: Session, who: bytes) -> str | None:
 # --- institutions with patients ---------------------------------------------------------------------------------------
 
 
-async def fitting_patients(session: Session, call: Call, patients: Sequence[bytes]) -> list[bytes]:
+async def eligible_patients(
+    session: Session, call: PublishedCriteria, patients: Sequence[bytes]
+) -> list[bytes]:
     """Return the patients who meet the criteria and permit screening by this institution. Chart errors propagate."""
     today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
 
     async def fits(patient: bytes) -> bool:
         chart = await chart_for(session, ASKING, patient)
-        return chart is not None and eligibility.fits(call.criteria, chart, today)
+        return chart is not None and eligibility.is_eligible(call.criteria, chart, today)
 
     once = list(dict.fromkeys(patients))
     SystemRandom().shuffle(once)  # the order of access requests must not reveal the list's order
@@ -165,13 +167,13 @@ async def fitting_patients(session: Session, call: Call, patients: Sequence[byte
     return [one for one, is_fit in zip(once, found, strict=True) if is_fit]
 
 
-def asked_before(book: Book) -> set[bytes]:
+def already_invited(book: SiteLog) -> set[bytes]:
     """Return the patients that the site's log shows as already invited to its trial."""
     newest = {one.invitation: one.people for one in book.asked}
     return {who for people in newest.values() for who in people}
 
 
-async def send_last(session: Session, trial: bytes, book: Book) -> None:
+async def send_last(session: Session, trial: bytes, book: SiteLog) -> None:
     """Send the last invitation in the site's log, unless it is already sent.
 
     If its criteria were withdrawn first, its patients count as not invited. Raises the ledger's errors or
@@ -196,7 +198,7 @@ async def send_last(session: Session, trial: bytes, book: Book) -> None:
     await private_data.leave(session, (), recruitment.INVITATION_LETTER, last.invitation, last.sealed)
 
 
-async def letter_to(session: Session, patients: Sequence[bytes]) -> bytes:
+async def build_invitation(session: Session, patients: Sequence[bytes]) -> bytes:
     """Build an encrypted invitation for at most PLACES_MAX patients."""
     keys = [(await session.identity_of(one)).encryption_key for one in patients]
     return await asyncio.to_thread(_letter, keys)
@@ -217,7 +219,7 @@ def opening_key(invitation: bytes) -> SigningKey:
 # --- patients ---------------------------------------------------------------------------------------------------------
 
 
-async def invitations(session: Session) -> list[Invited]:
+async def invitations(session: Session) -> list[PatientInvitation]:
     """Return the session patient's open or accepted invitations, at most one per trial.
 
     Only invitations from their managing organisation and from this node's institution are searched.
@@ -228,7 +230,7 @@ async def invitations(session: Session) -> list[Invited]:
     own = (await session.identity_of(session.identity)).sponsor
     here = (await session.rpc.status()).get("institution")
     askers = dict.fromkeys(one for one in (own, bytes.fromhex(here) if here else None) if one)
-    found: dict[bytes, Invited] = {}
+    found: dict[bytes, PatientInvitation] = {}
     for asker in askers:
         ids = await queries.subjects(session, asker, recruitment.INVITED.name, 0)
         known = await session.states(recruitment.INVITATIONS, ids) if ids else []
@@ -242,7 +244,7 @@ async def invitations(session: Session) -> list[Invited]:
     return list(found.values())
 
 
-async def invitation_to(session: Session, trial: bytes) -> Invited:
+async def invitation_to(session: Session, trial: bytes) -> PatientInvitation:
     """Return the patient's invitation to a trial. Raises `trials.not_invited` if there is none."""
     found = next((one for one in await invitations(session) if one.about.trial == trial), None)
     if found is None:
@@ -263,12 +265,12 @@ async def site_for(session: Session, about: Invitation, wanted: bytes | None = N
     return found
 
 
-def sites_of(known: queries.Known) -> list[bytes]:
+def sites_of(known: queries.TrialOverview) -> list[bytes]:
     """Return the sites that are open to enrolment."""
     return [one for one, site in known.sites.items() if site.ended_ms is None]
 
 
-async def _invited(session: Session, which: bytes, about: Invitation) -> Invited | None:
+async def _invited(session: Session, which: bytes, about: Invitation) -> PatientInvitation | None:
     """Return the invitation if one of its slots decrypts with the session's wallet, otherwise None."""
     try:
         key = opening_key(which)
@@ -281,9 +283,9 @@ async def _invited(session: Session, which: bytes, about: Invitation) -> Invited
         if refusal.code in (*NOT_HERE, "documents.withdrawn", recruitment.NO_CALL.code):
             return None
         raise
-    own = Slip(secret)
+    own = ParticipantKey(secret)
     said = await session.state(recruitment.WILLINGNESS, own.participant)
-    return Invited(which, about, call.criteria, own, said)
+    return PatientInvitation(which, about, call.criteria, own, said)
 
 
 def _own_place(wallet: Wallet, letter: bytes) -> bytes | None:

@@ -27,7 +27,7 @@ _SEED = Tag("consilium/trials/own-seed/1")
 
 
 @dataclass(frozen=True, slots=True)
-class Checked:
+class VerifiedRandomisation:
     """A verified randomisation: each participant's arm, and their stratum and position in the list."""
 
     root: bytes
@@ -64,7 +64,7 @@ async def own_list(session: Session, trial: bytes, clients: Sequence[RpcClient] 
     return await asyncio.to_thread(allocation_list.make, seeds, drawing.design)
 
 
-def told(arms: ArmList, participant: bytes, one: Participant) -> ArmText:
+def allocation_of(arms: ArmList, participant: bytes, one: Participant) -> ArmText:
     """Build a randomised participant's allocation with its Merkle proof."""
     stratum, place = one.stratum or 0, one.place or 0
     return ArmText(
@@ -77,7 +77,7 @@ def told(arms: ArmList, participant: bytes, one: Participant) -> ArmText:
     )
 
 
-def until_now(arms: ArmList, people: dict[bytes, Participant]) -> ArmsText:
+def allocations_so_far(arms: ArmList, people: dict[bytes, Participant]) -> ArmsText:
     """Return the arms of all positions used so far."""
     taken = [0] * arms.design.strata
     for one in people.values():
@@ -103,13 +103,13 @@ def read_arm(wallet: Wallet, sealed: bytes, participant: bytes, known: Trial, ro
     text = unseal(wallet, sealed, ArmText)
     design = drawing_of(known).design
     place = text.salt, text.stratum, text.place, text.arm, text.proof
-    if text.participant != participant or not allocation_list.stands(root, design, *place):
+    if text.participant != participant or not allocation_list.verify_allocation(root, design, *place):
         with reading():
             raise OTHER_LIST(f"the arm of {participant.hex()} is not in the committed list")
     return text
 
 
-async def check(session: Session, trial: bytes) -> Checked:
+async def check(session: Session, trial: bytes) -> VerifiedRandomisation:
     """Verify a randomisation by repeating it from the revealed seeds.
 
     Raises:
@@ -126,4 +126,6 @@ async def check(session: Session, trial: bytes) -> Checked:
         raise OTHER_LIST("the committed allocation list does not match the one derived from the seeds")
     people = await queries.people(session, trial)
     places = {who: (one.stratum or 0, one.place) for who, one in people.items() if one.place is not None}
-    return Checked(arms.root, {who: arms.arms[one][place] for who, (one, place) in places.items()}, places)
+    return VerifiedRandomisation(
+        arms.root, {who: arms.arms[one][place] for who, (one, place) in places.items()}, places
+    )

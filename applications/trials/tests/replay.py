@@ -121,7 +121,7 @@ class Replay(Adapter):
         """Run a published randomisation again."""
         try:
             randomisation_file.check(step.case.read(step.case.files[0]))
-        except randomisation_file.Missing:
+        except randomisation_file.SeedsMissing:
             step.case.notes["known"] = {"answer": "cannot be checked"}
         except Refused as refusal:
             if refusal.code == BAD_FILE.code:

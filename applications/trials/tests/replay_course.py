@@ -20,7 +20,7 @@ from consilium.applications.trials.formats.fhir import Subject
 from consilium.applications.trials.formats.odm import Item
 from consilium.applications.trials.model import audit_trail, participant_key
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
-from consilium.applications.trials.model.participant_key import Slip
+from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.applications.trials.operations import (
     data_entry,
     data_import,
@@ -28,7 +28,7 @@ from consilium.applications.trials.operations import (
     national_identifiers,
     queries,
 )
-from consilium.applications.trials.store import Book, Person
+from consilium.applications.trials.store import Person, SiteLog
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.identity.patients import Member
 from consilium.client.session import Session, new_id
@@ -80,8 +80,8 @@ class Course:
     steps: Sequence[Mapping[str, Any]] = ()
     others: dict[str, Course] = field(default_factory=dict)
     versions: dict[tuple[str, str], int] = field(default_factory=dict)
-    slips: dict[str, Slip] = field(default_factory=dict)
-    adults: dict[str, Slip] = field(default_factory=dict)
+    slips: dict[str, ParticipantKey] = field(default_factory=dict)
+    adults: dict[str, ParticipantKey] = field(default_factory=dict)
     """Slips that took the place of a parent's."""
     status: str = "candidate"
     """What another system told last, of what was taken."""
@@ -448,8 +448,8 @@ class Course:
         """Who has signed nothing has a slip that nobody knows."""
         return self.slips.get(str(said["person"]), participant_key.new()).participant
 
-    def _book(self, site: Session) -> Book:
-        return Book(Path(self.parties.folder.name) / f"{self.trial.hex()}-{site.identity.hex()}.book")
+    def _book(self, site: Session) -> SiteLog:
+        return SiteLog(Path(self.parties.folder.name) / f"{self.trial.hex()}-{site.identity.hex()}.book")
 
     def _of_age_ms(self, born: str | None) -> int | None:
         if born is None:
@@ -459,7 +459,7 @@ class Course:
         return int(month.timestamp() * 1000) + (day.day - 1) * DAY_MS  # 29 February may become 1 March
 
 
-def _is_child(book: Book, participant: bytes) -> bool:
+def _is_child(book: SiteLog, participant: bytes) -> bool:
     known = book.people.get(participant)
     return known is not None and known.of_age_ms is not None
 

@@ -23,7 +23,7 @@ from consilium.applications.trials.operations import (
     safety,
     unblinded,
 )
-from consilium.applications.trials.store import Book, Person
+from consilium.applications.trials.store import Person, SiteLog
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import is_quarter_day
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, staff
@@ -55,7 +55,7 @@ async def begun(care: MemoryNetwork, places: int = 40, **options: object) -> byt
 
 async def enrolled(
     care: MemoryNetwork, made: bytes, tag: national_identifiers.Tagger | None = None
-) -> participant_key.Slip:
+) -> participant_key.ParticipantKey:
     own = participant_key.new()
     signed = own.consent(care.north.chain_id, made, care.south.identity, 1, until_ms=later(care))
     await client.consent(care.south, signed)
@@ -87,7 +87,7 @@ async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
         assert await client.assign(care.west, made) == [one.participant for one in slips]
         told = {one.participant: (await unblinded.arm(care.west, one.participant)).arm for one in slips}
         assert await code_of(unblinded.arm(care.south, slips[0].participant)) == "letters.not_yours"
-        async with Book(tmp_path / "south.book") as book:
+        async with SiteLog(tmp_path / "south.book") as book:
             for own in slips:
                 await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             await data_entry.correct(care.south, book, 1, "4", by="Dr Lee", reason="misread")
@@ -119,7 +119,7 @@ async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
 async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
-        async with Book(tmp_path / "south.book") as book:
+        async with SiteLog(tmp_path / "south.book") as book:
             what = care.south, book, own.participant, "pain"
             await data_entry.enter(*what, "6", by="Dr Lee")
             assert await code_of(data_entry.enter(*what, "6", by="Dr Lee")) == "trials.entered_already"
@@ -151,7 +151,7 @@ async def test_who_draws_too_early_hears_whose_seed_is_missing() -> None:
 async def test_a_participant_leaves_from_anywhere_and_nothing_is_added(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
-        async with Book(tmp_path / "south.book") as book:
+        async with SiteLog(tmp_path / "south.book") as book:
             await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             await client.leave(care.west, own.leave(care.north.chain_id, until_ms=later(care)))
             more = data_entry.enter(care.south, book, own.participant, "pain", "5", by="Dr Lee")
@@ -221,7 +221,7 @@ async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(t
     async with running() as (care, made):
         own = await enrolled(care, made)
         before = care.node.executor.store.tip.height
-        async with Book(tmp_path / "south.book") as book:
+        async with SiteLog(tmp_path / "south.book") as book:
             await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care)))
             early = data_entry.grown(care.south, book, own.participant, by="Dr Lee")
             assert await code_of(early) == "trials.not_of_age"
@@ -237,7 +237,7 @@ async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(t
             await code_of(client.leave(care.west, own.leave(care.north.chain_id, until_ms=later(care))))
             == "carried.bad_signature"
         )
-        assert (await queries.speaker(care.west, adult))[0] == own.participant
+        assert (await queries.participant_for_key(care.west, adult))[0] == own.participant
         gone = adult.leave(care.north.chain_id, until_ms=later(care), participant=own.participant)
         await client.leave(care.west, gone)
         assert (await queries.participant(care.north, own.participant)).state == "left"
@@ -247,7 +247,7 @@ async def test_who_signs_an_entry_belongs_to_the_site(tmp_path: Path) -> None:
     async with running() as (care, made):
         lee, stranger = await staff(care.south, "lee"), await staff(care.north, "stranger")
         own = await enrolled(care, made)
-        async with Book(tmp_path / "south.book") as book:
+        async with SiteLog(tmp_path / "south.book") as book:
             what = care.south, book, own.participant
             one = await data_entry.enter(*what, "pain", "6", by="Dr Lee", signer=lee)
             forged = msgspec.structs.replace(one, number=2, value="1")
@@ -263,14 +263,14 @@ async def test_who_signs_an_entry_belongs_to_the_site(tmp_path: Path) -> None:
 async def test_a_batch_that_broke_off_is_handed_in_once(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
-        async with Book(tmp_path / "south.book") as book:
+        async with SiteLog(tmp_path / "south.book") as book:
             await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             care.rpc.fail["letters.leave"] = [ConnectionError("the line breaks")]
             with pytest.raises(ConnectionError):
                 await client.record(care.south, made, book)
-        async with Book(tmp_path / "south.book") as book:
+        async with SiteLog(tmp_path / "south.book") as book:
             assert await client.record(care.south, made, book) == []
-        async with Book(tmp_path / "older.book") as older:
+        async with SiteLog(tmp_path / "older.book") as older:
             assert await code_of(client.record(care.south, made, older)) == "trials.bad_book"
         assert len(await data_entry.read(care.north, made, care.south.identity)) == 1
 

@@ -12,7 +12,7 @@ import pytest
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import queries, site
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.store import Book, Person
+from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.applications.trials.tests.test_odm import FILE
 from consilium.client.wallet import Wallet
@@ -63,7 +63,7 @@ def test_who_lost_their_slip_gets_another() -> None:
 
     async def prepare(care: MemoryNetwork) -> None:
         own = await enrolled(care, await begun(care, identifier=trial))
-        async with Book(Path("site.book")) as book:
+        async with SiteLog(Path("site.book")) as book:
             await book.know(Person(participant=own.participant, name="P01"))
 
     typed = ("consent", trial.hex(), "p01", "--book", "site.book")
@@ -91,7 +91,7 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
         await client.approve(care.south, trial, "form", 2)
         await client.enforce(care.north, trial, 2, again_by_ms=later(care))
         (tmp_path / "site.book").unlink(missing_ok=True)
-        async with Book(tmp_path / "site.book") as book:
+        async with SiteLog(tmp_path / "site.book") as book:
             await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
 
     def run(verb: str, *typed: str, status: int = 1) -> Any:

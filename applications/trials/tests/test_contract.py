@@ -23,7 +23,7 @@ def go(world: ContractHarness, *steps) -> ContractHarness:
 
 
 def course(world: ContractHarness) -> trial.Course:
-    return trial.course_of(world.state, TRIAL)
+    return trial.progress_of(world.state, TRIAL)
 
 
 @pytest.fixture

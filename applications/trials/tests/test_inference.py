@@ -7,7 +7,7 @@ from pathlib import Path
 from consilium.applications.trials import client
 from consilium.applications.trials.contract.trial import Apart
 from consilium.applications.trials.operations import data_entry, emergency, queries
-from consilium.applications.trials.store import Book, Person
+from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import begun, enrolled, known_as
 from consilium.testkit.memory.network import DAY_MS, later, network
 
@@ -33,7 +33,7 @@ async def test_nothing_of_a_person_is_on_the_chain_and_two_trials_have_nothing_i
             own = await enrolled(care, made, known_as("ada"))
             await client.randomise(care.south, own.participant)
             await client.assign(care.west, made)
-            async with Book(tmp_path / f"{place}.book") as book:
+            async with SiteLog(tmp_path / f"{place}.book") as book:
                 await book.know(
                     Person(participant=own.participant, name=SAID[0], of_age_ms=later(care, DAY_MS))
                 )

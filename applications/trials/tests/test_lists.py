@@ -37,11 +37,11 @@ def test_an_arm_is_proved_at_its_place_and_at_no_other() -> None:
         != allocation_list.make(SEEDS[::-1], DESIGN).root
     )
     arm, salt, proof = made.arms[1][7], made.salt(1, 7), made.proof(1, 7)
-    assert allocation_list.stands(made.root, DESIGN, salt, 1, 7, arm, proof)
-    assert not allocation_list.stands(made.root, DESIGN, salt, 1, 7, 1 - arm, proof)
-    assert not allocation_list.stands(made.root, DESIGN, salt, 1, 8, arm, proof)
-    assert not allocation_list.stands(made.root, DESIGN, salt, 0, 7, arm, proof)
-    assert not allocation_list.stands(made.root, DESIGN, made.salt(1, 8), 1, 7, arm, proof)
+    assert allocation_list.verify_allocation(made.root, DESIGN, salt, 1, 7, arm, proof)
+    assert not allocation_list.verify_allocation(made.root, DESIGN, salt, 1, 7, 1 - arm, proof)
+    assert not allocation_list.verify_allocation(made.root, DESIGN, salt, 1, 8, arm, proof)
+    assert not allocation_list.verify_allocation(made.root, DESIGN, salt, 0, 7, arm, proof)
+    assert not allocation_list.verify_allocation(made.root, DESIGN, made.salt(1, 8), 1, 7, arm, proof)
 
 
 def test_lengths_of_blocks_vary_where_there_are_several() -> None:

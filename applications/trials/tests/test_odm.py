@@ -10,7 +10,7 @@ from consilium.applications.trials.formats import odm
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.private_data import Entry
 from consilium.applications.trials.operations import data_entry, data_import
-from consilium.applications.trials.store import Book, Person
+from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
@@ -36,7 +36,7 @@ FILE = exported(
 
 
 async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Path) -> None:
-    async with network() as care, Book(tmp_path / "south.book") as book:
+    async with network() as care, SiteLog(tmp_path / "south.book") as book:
         care.share_writes()
         made = await begun(care)
         own = await enrolled(care, made)
@@ -101,7 +101,7 @@ async def test_a_trail_that_is_imported_again_changes_nothing(tmp_path: Path) ->
     group = b'<ItemGroupData ItemGroupOID="IG"'
     gone = exported(f"<AuditRecord>{later.replace('02-02', '02-03')}</AuditRecord>")
     gone = gone.replace(group, group + b' TransactionType="Remove"')
-    async with network() as care, Book(tmp_path / "south.book") as book:
+    async with network() as care, SiteLog(tmp_path / "south.book") as book:
         care.share_writes()
         own = await enrolled(care, await begun(care))
         await book.know(Person(participant=own.participant, name="P01"))

@@ -9,7 +9,7 @@ import pytest
 
 from consilium.applications.trials import client
 from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.store import Book
+from consilium.applications.trials.store import SiteLog
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.consent import consent
@@ -45,7 +45,7 @@ async def test_a_patient_says_yes_and_takes_it_back(
     await import_records(hospital, petra.identity, [Payload(CHART, header)])
     await consent.grant(petra, hospital.identity, ["CLINTRCH"], not_after_ms=consent.FOREVER)
     await wait_until_visible(*consilium_cluster.clients)
-    async with Book(tmp_path / "hospital.book") as book:
+    async with SiteLog(tmp_path / "hospital.book") as book:
         assert await client.invite(hospital, call, [petra.identity], book) == 1
 
     await visitor.log_in(consilium_cluster, petra.wallet, "invited")

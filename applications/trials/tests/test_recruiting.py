@@ -14,7 +14,7 @@ from consilium.applications.trials.cli.recruitment import app
 from consilium.applications.trials.contract import recruitment
 from consilium.applications.trials.model import eligibility
 from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.store import Book
+from consilium.applications.trials.store import SiteLog
 from consilium.applications.trials.tests.test_client import begun
 from consilium.client import wallet as wallets
 from consilium.client.operations.consent import consent
@@ -65,7 +65,7 @@ def chart(*, code: str = "J45.9", born: str = "1984-03-02", medicine: str = "", 
     ],
 )
 def test_who_fits(said: dict[str, Any], is_fit: bool) -> None:
-    assert eligibility.fits(eligibility.read(raw()), chart(**said), TODAY) is is_fit
+    assert eligibility.is_eligible(eligibility.read(raw()), chart(**said), TODAY) is is_fit
 
 
 def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() -> None:
@@ -132,7 +132,7 @@ async def test_a_few_are_no_count_and_who_is_asked_answers_or_leaves_no_trace(tm
             return await submit(transactions)
 
         care.rpc.submit = handed_in  # type: ignore[method-assign]
-        async with Book(tmp_path / "north.book") as book:
+        async with SiteLog(tmp_path / "north.book") as book:
             assert await client.invite(care.north, call, people, book) == 2
             assert len(sent) == 5  # each was asked of the ledger alike, and one letter was sent
             assert not any(one in raw_ for one in people for raw_ in sent)
@@ -166,12 +166,12 @@ async def test_a_letter_that_was_not_sent_is_sent_by_the_next_call(tmp_path: Pat
         trial = await begun(care)
         call = await recruiting.publish(care.north, trial, raw())
         ann = await patient(care, care.north, chart())
-        async with Book(tmp_path / "north.book") as book:
+        async with SiteLog(tmp_path / "north.book") as book:
             care.rpc.fail["letters.leave"] = [Refused("rpc.unreachable", "")]
             asking = client.invite(care.north, call, [ann.identity], book)
             assert await code_of(asking) == "rpc.unreachable"
         assert await recruiting.invitations(ann) == []
-        async with Book(tmp_path / "north.book") as book:
+        async with SiteLog(tmp_path / "north.book") as book:
             assert await client.invite(care.north, call, [ann.identity], book) == 0
         assert len(await recruiting.invitations(ann)) == 1
 

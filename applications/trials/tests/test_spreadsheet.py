@@ -10,7 +10,7 @@ import pytest
 from consilium.applications.trials.cli import parsers
 from consilium.applications.trials.formats import spreadsheet
 from consilium.applications.trials.operations import data_entry, data_import, queries, results
-from consilium.applications.trials.store import Book, Person
+from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import enrolled, running
 from consilium.ledger.errors import Refused
 
@@ -64,7 +64,7 @@ def test_what_is_no_such_table_is_named(table: str, told: str) -> None:
 async def test_the_same_file_changes_nothing_and_what_differs_needs_its_reason(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
-        async with Book(tmp_path / "south.book") as book:
+        async with SiteLog(tmp_path / "south.book") as book:
             await book.know(Person(participant=own.participant, name="P01"))
 
             async def take(table: str) -> list[str]:
@@ -102,7 +102,7 @@ def test_an_official_number_is_read_as_windows_saves_it(tmp_path: Path) -> None:
 async def test_the_ledger_is_asked_once_for_a_participants_values(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with running() as (care, made), Book(tmp_path / "south.book") as book:
+    async with running() as (care, made), SiteLog(tmp_path / "south.book") as book:
         await book.know(Person(participant=(await enrolled(care, made)).participant, name="P01"))
         monkeypatch.setattr(data_entry, "RECENT_S", 600)
         monkeypatch.setattr(queries, "participant", asked := AsyncMock(wraps=queries.participant))

@@ -14,7 +14,7 @@ from consilium.applications.trials import client
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import audit_trail, participant_key
 from consilium.applications.trials.operations import data_entry, queries, results, unblinded
-from consilium.applications.trials.store import Book
+from consilium.applications.trials.store import SiteLog
 from consilium.applications.trials.tests.test_client import OUTCOMES, begun, known_as
 from consilium.testkit.memory.network import later, network
 
@@ -30,7 +30,7 @@ def recomputed(file: Path) -> subprocess.CompletedProcess[str]:
 @pytest.mark.integration
 @pytest.mark.timeout(600)
 async def test_two_hundred_people_from_registration_to_report(tmp_path: Path) -> None:
-    async with network() as care, Book(tmp_path / "south.book") as book:
+    async with network() as care, SiteLog(tmp_path / "south.book") as book:
         care.share_writes()
         made = await begun(care, numbered=True, places=160)
         until_ms = later(care)

@@ -31,9 +31,9 @@ from consilium.appkit import (
 )
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.cli import handout, output, parsers
-from consilium.applications.vaccination.cli.handout import Handed
+from consilium.applications.vaccination.cli.handout import WrittenCertificate
 from consilium.applications.vaccination.formats import fhir, qr_codes
-from consilium.applications.vaccination.formats.tables import Read
+from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import certificate, fields, verification
 from consilium.client import SECRET_MODE, Session, free_path, write_new
 from consilium.formats import clean_name as cleaned
@@ -45,7 +45,7 @@ CertificateArgument = Annotated[
     list[str],
     argument("CERTIFICATE...", "The certificate file, or the scanned text of all its QR codes in any order."),
 ]
-EntryOptions = Annotated[parsers.Given, Made(parsers.given)]
+EntryOptions = Annotated[parsers.VaccinationOptions, Made(parsers.given)]
 Out = Annotated[
     Path | None,
     variant(
@@ -122,18 +122,18 @@ async def certify(
     lost copy.
     """
     today = await _today(session)
-    read = [Read("", given.over(None, today))] if file is None else _entries(file, given, today)
+    read = [ParsedEntry("", given.over(None, today))] if file is None else _entries(file, given, today)
     found = [(place, one.found) for place, one in enumerate(read) if one.found is not None]
     refused = {place: one.refusal for place, one in enumerate(read) if one.refusal is not None}
-    made: dict[int, Handed] = {}
-    places = handout.Places(out, len(found)) if found else None
+    made: dict[int, WrittenCertificate] = {}
+    places = handout.OutputPaths(out, len(found)) if found else None
     async for outcome in client.certify_all(session, [one for _, one in found]):
         place, one = found[outcome.place]
         if outcome.refusal is not None:
             refused[place] = outcome.refusal
         elif outcome.issued is not None and places is not None:
             path = places.write(outcome.issued.certificate, one)
-            made[place] = Handed(read[place].where, one, outcome.issued, path)
+            made[place] = WrittenCertificate(read[place].where, one, outcome.issued, path)
             report.stands({"certificates": [made[each].value() for each in sorted(made)]})
     if file is None and refused:
         raise next(iter(refused.values()))
@@ -149,7 +149,7 @@ async def _today(session: Session) -> date:
     return min(here, await client.last_day(session))
 
 
-def _entries(file: Path, given: parsers.Given, today: date) -> list[Read]:
+def _entries(file: Path, given: parsers.VaccinationOptions, today: date) -> list[ParsedEntry]:
     if given:
         raise Refused(
             "cli.bad_value", f"{file} already has the vaccination details: do not also give them as options"
@@ -176,11 +176,11 @@ async def correct(
     checked = verification.check(before, session.genesis)
     one = given.over(certificate.vaccination_of(before), await _today(session))
     issued = await client.correct(session, checked.key, one)
-    path = handout.Places(out, 1).write(issued.certificate, one)
+    path = handout.OutputPaths(out, 1).write(issued.certificate, one)
     if print_to is not None:
         handout.page(print_to, session.genesis, [issued.certificate])
     told = f"{path} replaces it: give it to {one.name}, and tell them that the old one is no longer valid"
-    return Answer(Handed("", one, issued, path).value(), told)
+    return Answer(WrittenCertificate("", one, issued, path).value(), told)
 
 
 @app.command("withdraw", epilog=example("consilium vaccination withdraw ada.vaccination --node demo/node-0"))

@@ -22,7 +22,7 @@ PAGES: Final = (".htm", ".html")
 
 
 @dataclass(frozen=True, slots=True)
-class Handed:
+class WrittenCertificate:
     """An issued certificate, the location of its source entry (`where`) and the file that it was written to."""
 
     where: str
@@ -44,7 +44,7 @@ class Handed:
         }
 
 
-class Places:
+class OutputPaths:
     """Chooses the output paths: the file named by `--out`, or a folder for several certificates."""
 
     def __init__(self, out: Path | None, count: int) -> None:
@@ -80,7 +80,7 @@ def _is_same(path: Path, made: Certificate) -> bool:
         return False
 
 
-def answer(made: Sequence[Handed], refused: Sequence[tuple[str, Refused]]) -> Answer:
+def answer(made: Sequence[WrittenCertificate], refused: Sequence[tuple[str, Refused]]) -> Answer:
     """Format the result of certifying each entry."""
     if not made and not refused:
         raise BAD_FILE("it has no vaccination")

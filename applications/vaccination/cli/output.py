@@ -8,7 +8,7 @@ from rich.console import Group
 
 from consilium.appkit import Answer, one_line, sheet, when
 from consilium.applications.vaccination.model import fields
-from consilium.applications.vaccination.model.verification import Checked
+from consilium.applications.vaccination.model.verification import VerifiedCertificate
 
 CALLED: Final = {
     "name": "name",
@@ -24,10 +24,10 @@ CALLED: Final = {
     "place": "place",
 }
 UNSAID: Final = "not known"
-SOMEBODY: Final = "A person whose name is not shown"
+UNNAMED_PERSON: Final = "A person whose name is not shown"
 
 
-def sentences(checked: Checked, network: str) -> list[str]:
+def sentences(checked: VerifiedCertificate, network: str) -> list[str]:
     """Return sentences that state the claim, who certified it, as of when it is proved, and what is not checked."""
     texts = {name: one_line(text) for name, text in checked.texts.items()}
     called = one_line(checked.called) or checked.institution.hex()
@@ -42,7 +42,7 @@ def sentences(checked: Checked, network: str) -> list[str]:
 
 
 def _claim(texts: dict[str, str]) -> str:
-    who = texts.get("name") or SOMEBODY
+    who = texts.get("name") or UNNAMED_PERSON
     complete = texts.get("complete")
     about = texts.get("against") or texts.get("vaccine")
     if complete == fields.INCOMPLETE:
@@ -61,7 +61,7 @@ def _person(texts: dict[str, str]) -> str:
     return f"whether it is {name}{beside} who shows it: look at an identity card."
 
 
-def value(checked: Checked, network: str) -> dict[str, Any]:
+def value(checked: VerifiedCertificate, network: str) -> dict[str, Any]:
     """Return the result of a check as a JSON object."""
     return {
         "fields": checked.texts,
@@ -74,7 +74,7 @@ def value(checked: Checked, network: str) -> dict[str, Any]:
     }
 
 
-def answer(checked: Checked, network: str) -> Answer:
+def answer(checked: VerifiedCertificate, network: str) -> Answer:
     """Format the result of a check, with a table of the disclosed fields."""
     rows = [(CALLED[name], one_line(text) or UNSAID) for name, text in checked.texts.items()]
     rows.append(("certified by", checked.institution.hex()))

@@ -12,7 +12,7 @@ from typing import Annotated, Final
 from consilium.appkit import in_utf8, option
 from consilium.applications.vaccination.errors import BAD_ENTRY
 from consilium.applications.vaccination.formats import cells, fhir, qr_codes, tables
-from consilium.applications.vaccination.formats.tables import Read
+from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import certificate, fields
 from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
@@ -30,7 +30,7 @@ _SEPARATORS: Final = re.compile(r"[,\s]+")
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class VaccinationOptions:
     """The vaccination details given as command options, unparsed."""
 
     name: str | None
@@ -64,12 +64,12 @@ class Given:
             raise BAD_ENTRY(str(error)) from None
         one = replace(
             one,
-            name=_said(self.name, one.name),
-            product=_said(self.product, one.product),
-            lot=_said(self.lot, one.lot),
-            place=_said(self.place, one.place),
+            name=_text_or_default(self.name, one.name),
+            product=_text_or_default(self.product, one.product),
+            lot=_text_or_default(self.lot, one.lot),
+            place=_text_or_default(self.place, one.place),
         )
-        vaccine = _said(self.vaccine, one.vaccine) or one.product or ", ".join(one.illnesses)
+        vaccine = _text_or_default(self.vaccine, one.vaccine) or one.product or ", ".join(one.illnesses)
         return replace(one, vaccine=vaccine)
 
     def _days(self, one: Vaccination, today: date) -> Vaccination:
@@ -77,7 +77,7 @@ class Given:
         return replace(one, born=born, day=cells.day_of(self.day, today) if self.day else one.day)
 
 
-def _said(text: str | None, before: str) -> str:
+def _text_or_default(text: str | None, before: str) -> str:
     return before if text is None else " ".join(in_utf8(text).split())
 
 
@@ -99,12 +99,12 @@ def given(
     product: Annotated[str | None, option("--product TEXT", "The trade name on the pack.")] = None,
     lot: Annotated[str | None, option("--lot TEXT", "The lot on the pack.")] = None,
     place: Annotated[str | None, option("--place TEXT", "Where it was given.")] = None,
-) -> Given:
+) -> VaccinationOptions:
     """Collect the options that describe a vaccination."""
-    return Given(name, born, code, vaccine, dose, day, product, lot, place)
+    return VaccinationOptions(name, born, code, vaccine, dose, day, product, lot, place)
 
 
-def entries(path: Path, today: date) -> list[Read]:
+def entries(path: Path, today: date) -> list[ParsedEntry]:
     """Read the vaccinations in a FHIR or CSV file. Raises `vaccination.bad_file`, `cli.*` or `bundle.*`."""
     raw = read_given(path, tables.FILE_BYTES_MAX)
     return tables.read(raw, today) if tables.is_table(raw) else fhir.read(raw)

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells
-from consilium.applications.vaccination.formats.tables import Read
+from consilium.applications.vaccination.formats.tables import ParsedEntry
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.model.vaccines import SYSTEMS, Code
@@ -24,7 +24,7 @@ YEARS: Final = range(1880, 2201)
 DAY_CHARS: Final = 10
 
 
-def read(raw: bytes) -> list[Read]:
+def read(raw: bytes) -> list[ParsedEntry]:
     """Read all vaccinations in a JSON or XML file. Raises `vaccination.bad_file` or `bundle.*`."""
     document = Document(raw, BAD_FILE)
     return [_read(document, one) for one in document.require("Immunization")]
@@ -63,13 +63,13 @@ def write(one: Vaccination) -> bytes:
     return encoded({**immunization, "contained": [patient]})
 
 
-def _read(document: Document, found: Found) -> Read:
+def _read(document: Document, found: Found) -> ParsedEntry:
     said = Member(found.value, "Immunization", BAD_ENTRY)
     where = found.place or "Immunization"
     try:
-        return Read(where, _vaccination(document, found, said))
+        return ParsedEntry(where, _vaccination(document, found, said))
     except Refused as refusal:
-        return Read(where, None, refusal)
+        return ParsedEntry(where, None, refusal)
 
 
 def _vaccination(document: Document, found: Found, said: Member) -> Vaccination:

@@ -21,7 +21,7 @@ ROWS_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 KNOWN_MIN: Final = 3
 """The number of recognised headings that identifies the header row."""
-CALLED: Final = {
+HEADINGS: Final = {
     "name": "name|patient|patient name|full name|patientenname|nom complet|nombre completo|nom du patient",
     "given": "first name|given name|given|firstname|vorname|prenom|nombre",
     "family": "last name|surname|family name|family|lastname|nachname|familienname|nom|apellido|apellidos",
@@ -44,11 +44,11 @@ CALLED: Final = {
 }
 
 _NAMED: Final = {
-    csv_reader.column_key(name): field for field, names in CALLED.items() for name in names.split("|")
+    csv_reader.column_key(name): field for field, names in HEADINGS.items() for name in names.split("|")
 }
 
 
-class Read(NamedTuple):
+class ParsedEntry(NamedTuple):
     """One entry of a file: a vaccination, or the reason why it is invalid. `where` locates it for the user."""
 
     where: str
@@ -61,7 +61,7 @@ def is_table(raw: bytes) -> bool:
     return as_utf8(raw).lstrip()[:1] not in (b"{", b"[", b"<")
 
 
-def read(raw: bytes, today: date) -> list[Read]:
+def read(raw: bytes, today: date) -> list[ParsedEntry]:
     """Parse all rows, resolving two-digit years against `today`. Raises `vaccination.bad_file`."""
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
@@ -90,18 +90,18 @@ def read(raw: bytes, today: date) -> list[Read]:
     day_first = typed_dates.is_day_first(row.get(one, "") for _, row in data for one in ("born", "day"))
     too_long = {line for line, row in rows if any(row[len(header) :])}
     return [
-        Read(f"line {line}", None, BAD_ENTRY(csv_reader.UNNAMED_VALUE))
+        ParsedEntry(f"line {line}", None, BAD_ENTRY(csv_reader.UNNAMED_VALUE))
         if line in too_long
         else _read(f"line {line}", row, today, day_first)
         for line, row in data
     ]
 
 
-def _read(where: str, row: Mapping[str, str], today: date, day_first: bool | None) -> Read:
+def _read(where: str, row: Mapping[str, str], today: date, day_first: bool | None) -> ParsedEntry:
     try:
-        return Read(where, _vaccination(row, today, day_first))
+        return ParsedEntry(where, _vaccination(row, today, day_first))
     except ValueError as error:
-        return Read(where, None, BAD_ENTRY(str(error)))
+        return ParsedEntry(where, None, BAD_ENTRY(str(error)))
 
 
 def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) -> Vaccination:

@@ -81,7 +81,7 @@ def show(certificate: Certificate, names: Collection[str]) -> Certificate:
     if missing:
         raise SHOWN_ONLY(f"it does not show: {', '.join(missing)}")
     kept = {fields.NAMES.index(one) for one in names}
-    hidden = fields.hidden_beside(certificate.shown, certificate.hidden, kept)
+    hidden = fields.hidden_hashes(certificate.shown, certificate.hidden, kept)
     if hidden is None:
         raise NOT_PROVED("its fields and hashes are inconsistent")
     shown = [one for one in certificate.shown if one.place in kept]

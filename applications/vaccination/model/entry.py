@@ -67,7 +67,7 @@ class Vaccination:
         return ", ".join(self.illnesses) or self.vaccine
 
 
-def require_sound(one: Vaccination, today: date) -> None:
+def require_plausible(one: Vaccination, today: date) -> None:
     """Raise `vaccination.bad_entry`, with every reason, if the details are incomplete or implausible.
 
     `today` is the latest date that has begun in any time zone.
@@ -77,7 +77,7 @@ def require_sound(one: Vaccination, today: date) -> None:
         raise BAD_ENTRY("; ".join(reasons))
 
 
-def sameness(one: Vaccination) -> Digest:
+def identity_digest(one: Vaccination) -> Digest:
     """Return a 32-byte digest that identifies a vaccination by name, birth date, date and target diseases.
 
     The order, accents, case and titles of the name are ignored. So are the lot, product and dose, because

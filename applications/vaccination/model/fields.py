@@ -96,7 +96,7 @@ def root_of(shown: Sequence[Field], hidden: Sequence[bytes] = ()) -> bytes | Non
     return None if found is None else found.digest
 
 
-def hidden_beside(
+def hidden_hashes(
     shown: Sequence[Field], hidden: Sequence[bytes], kept: Collection[int]
 ) -> list[bytes] | None:
     """Return the hidden hashes needed to disclose only the `kept` leaves, or None if the input is inconsistent."""

@@ -35,7 +35,7 @@ BODIES: Final[dict[str, type[contract.Certify] | type[contract.Correct]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Checked:
+class VerifiedCertificate:
     """A verified certificate: its disclosed `texts`, its `key`, and its institution with the vouched name `called`.
 
     It was certified at `certified_ms` and was still valid at `stood_ms` (block times).
@@ -50,7 +50,7 @@ class Checked:
     stood_ms: int
 
 
-def check(shown: Certificate, genesis: Genesis, trusted: bytes | None = None) -> Checked:
+def check(shown: Certificate, genesis: Genesis, trusted: bytes | None = None) -> VerifiedCertificate:
     """Verify a certificate against the genesis document. `trusted` is as for `verify_receipt`.
 
     Raises:
@@ -65,7 +65,7 @@ def check(shown: Certificate, genesis: Genesis, trusted: bytes | None = None) ->
     if shown.secret is not None and certificate.signing_key(shown).public != found.key:
         raise NOT_PROVED("the secret belongs to another certificate")
     stood_ms = proved.time_ms if shown.stood is None else _stood(shown.stood, found, genesis, trusted)
-    return Checked(
+    return VerifiedCertificate(
         shown.texts,
         found.institution,
         found.called,
@@ -124,7 +124,7 @@ def _stood(receipt: bytes, found: _Found, genesis: Genesis, trusted: bytes | Non
     return proved.time_ms
 
 
-def is_of(receipt: bytes, genesis: Genesis, institution: bytes, root: bytes) -> bool:
+def proves_certification(receipt: bytes, genesis: Genesis, institution: bytes, root: bytes) -> bool:
     """Return whether a receipt proves that this institution certified this root."""
     try:
         return _certified(_verified(receipt, genesis, None), root).institution == institution

@@ -260,5 +260,5 @@ async def test_what_cannot_be_is_refused_before_anything_is_signed(
     changes: dict[str, object], says: str
 ) -> None:
     with pytest.raises(Refused, match=says) as refused:
-        entry.require_sound(ada(**changes), DAY)
+        entry.require_plausible(ada(**changes), DAY)
     assert refused.value.code == "vaccination.bad_entry"

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.applications.vaccination.model import fields, vaccines
-from consilium.applications.vaccination.model.entry import sameness
+from consilium.applications.vaccination.model.entry import identity_digest
 from consilium.applications.vaccination.model.vaccines import Code, code_of
 from consilium.applications.vaccination.tests.clinic import DAY, ada
 
@@ -25,7 +25,7 @@ from consilium.applications.vaccination.tests.clinic import DAY, ada
     ],
 )
 def test_the_same_vaccination_however_it_is_written(changes: dict[str, Any]) -> None:
-    assert sameness(ada(**changes)) == sameness(ada())
+    assert identity_digest(ada(**changes)) == identity_digest(ada())
 
 
 @pytest.mark.parametrize(
@@ -38,11 +38,11 @@ def test_the_same_vaccination_however_it_is_written(changes: dict[str, Any]) -> 
     ],
 )
 def test_another_vaccination(changes: dict[str, Any]) -> None:
-    assert sameness(ada(**changes)) != sameness(ada())
+    assert identity_digest(ada(**changes)) != identity_digest(ada())
 
 
 def test_umlauts_are_written_in_two_ways() -> None:
-    assert sameness(ada(name="Jürgen Größe")) == sameness(ada(name="Juergen Groesse"))
+    assert identity_digest(ada(name="Jürgen Größe")) == identity_digest(ada(name="Juergen Groesse"))
 
 
 @pytest.mark.parametrize(
@@ -92,13 +92,13 @@ def test_any_fields_prove_the_same_root_and_any_fewer_of_them_too(
 ) -> None:
     leaves = fields.salted(bytes(32), fields.texts_of(ada()))
     root = fields.root_of(leaves)
-    hidden = fields.hidden_beside(leaves, (), shown)
+    hidden = fields.hidden_hashes(leaves, (), shown)
     assert hidden is not None
     part = [one for one in leaves if one.place in shown]
     assert fields.root_of(part, hidden) == root
     fewer = data.draw(st.sets(st.sampled_from(sorted(shown)))) if shown else set()
-    less = fields.hidden_beside(part, hidden, fewer)
-    assert less == fields.hidden_beside(leaves, (), fewer)
+    less = fields.hidden_hashes(part, hidden, fewer)
+    assert less == fields.hidden_hashes(leaves, (), fewer)
     assert fields.root_of([one for one in leaves if one.place in fewer], less or ()) == root
 
 
@@ -106,4 +106,4 @@ def test_what_a_certificate_says_is_read_back() -> None:
     for one in (ada(), ada(dose=None, doses=None, place=""), ada(doses=None)):
         again = fields.vaccination_of(fields.texts_of(one))
         assert fields.texts_of(again) == fields.texts_of(one)
-        assert sameness(again) == sameness(one)
+        assert identity_digest(again) == identity_digest(one)

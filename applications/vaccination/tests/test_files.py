@@ -192,11 +192,11 @@ def test_vaccinations_of_real_systems(test_data: Path) -> None:
     assert codes["ok"] >= 20
 
 
-def code_of(one: tables.Read) -> str:
+def code_of(one: tables.ParsedEntry) -> str:
     try:
         if one.found is None:
             raise one.refusal or AssertionError(one)
-        entry.require_sound(one.found, TODAY)
+        entry.require_plausible(one.found, TODAY)
     except Refused as refusal:
         return refusal.code
     return "ok"

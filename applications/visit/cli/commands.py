@@ -31,7 +31,7 @@ from consilium.appkit import (
 )
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import output, parsers, patient
-from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.booking_token import BookingToken
 from consilium.client import Session, Wallet, events_of
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import EVENT_BYTES_MAX, codec
@@ -281,7 +281,7 @@ async def clear(session: Session) -> Answer:
         "consilium visit cancel VISIT-K7QM-… --node demo/node-1",
     ),
 )
-@signed(by=patient.whoever)
+@signed(by=patient.clinic_or_patient)
 async def cancel(
     session: Session,
     visit: patient.Whose,
@@ -293,9 +293,9 @@ async def cancel(
 
     If the clinic cancels, there is no charge. A patient who cancels within the notice period owes the fee.
     """
-    identifier = visit.visit if isinstance(visit, Slip) else visit
+    identifier = visit.visit if isinstance(visit, BookingToken) else visit
     found = await client.show(session, identifier)
-    time_ms, is_patient = await session.tip_ms(), isinstance(visit, Slip)
+    time_ms, is_patient = await session.tip_ms(), isinstance(visit, BookingToken)
     was_late = is_patient and found.was_cancelled_late(time_ms)
     value = {"visit": identifier.hex(), "owed": was_late, "is_again": True}
     if found.visit.state != "cancelled" and not was_late:  # otherwise this is a retry
@@ -322,11 +322,11 @@ async def cancel(
         "consilium visit show 9f3e… --node demo/node-0",
     ),
 )
-@signed(by=patient.whoever)
+@signed(by=patient.clinic_or_patient)
 async def show(session: Session, report: Report, visit: patient.Whose) -> Answer:
     """Show a visit's time, attendance and next step. The patient and clinic also see the booking details."""
-    own = visit if isinstance(visit, Slip) else None
-    found = await client.show(session, visit.visit if isinstance(visit, Slip) else visit)
+    own = visit if isinstance(visit, BookingToken) else None
+    found = await client.show(session, visit.visit if isinstance(visit, BookingToken) else visit)
     is_reader = own is not None or found.visit.clinic == session.identity
     letter = (await client.letters_of(session, [found], own)).get(found.id) if is_reader else None
     if is_reader and letter is None:

@@ -20,11 +20,11 @@ from consilium.appkit import (
 )
 from consilium.applications.visit import contract
 from consilium.applications.visit.model.booking_note import Letter
-from consilium.applications.visit.operations.queries import Follows, Found, Hours
+from consilium.applications.visit.operations.queries import ListedOffer, NextStep, VisitDetails
 from consilium.formats import money
 from consilium.ledger.api import Refused
 
-FOLLOWS: Final[Mapping[Follows, str]] = {
+FOLLOWS: Final[Mapping[NextStep, str]] = {
     "agree": "the patient says that it did not take place: nothing is owed, unless they agree after all (`confirm`)",
     "come": "both sides join, from fifteen minutes before the start (`join`)",
     "free": "it is over, and nothing is owed",
@@ -35,7 +35,7 @@ FOLLOWS: Final[Mapping[Follows, str]] = {
 }
 
 
-NEXT: Final[Mapping[Follows, str]] = {
+NEXT: Final[Mapping[NextStep, str]] = {
     "agree": "the patient objects",
     "come": "both join",
     "free": "nothing is owed",
@@ -47,7 +47,7 @@ NEXT: Final[Mapping[Follows, str]] = {
 """Short forms of FOLLOWS for table columns."""
 
 
-def _waits_for(found: Found, time_ms: int, obstacle: Refused | None) -> tuple[str, str]:
+def _waits_for(found: VisitDetails, time_ms: int, obstacle: Refused | None) -> tuple[str, str]:
     """Return a visit's next step in a short and a long form, taking into account who has already joined."""
     if obstacle is not None:
         lacks = "licence" if obstacle.code == contract.NOT_LICENSED.code else "permit"
@@ -69,7 +69,7 @@ def price(offer: contract.Offered, prices: Mapping[bytes, Priced]) -> str:
     return str(offer.fee) if known is None else f"{money.written(offer.fee, known.digits)} {known.code}"
 
 
-def places(found: Sequence[Hours], prices: Mapping[bytes, Priced], time_ms: int) -> Answer:
+def places(found: Sequence[ListedOffer], prices: Mapping[bytes, Priced], time_ms: int) -> Answer:
     """Format a clinic's free slots with one row per offer and local day, earliest first."""
     found = sorted(found, key=lambda one: one.begins_ms(min(one.free(time_ms), default=0)))
     value = [
@@ -101,7 +101,7 @@ def places(found: Sequence[Hours], prices: Mapping[bytes, Priced], time_ms: int)
     return Answer(value, table(f"free times in {zones}", columns, rows))
 
 
-def _free_by_day(hours: Hours, time_ms: int) -> list[tuple[str, str]]:
+def _free_by_day(hours: ListedOffer, time_ms: int) -> list[tuple[str, str]]:
     """Group an offer's free slots by the reader's local day, because an offer may span their midnight."""
     days = groupby(map(hours.begins_ms, hours.free(time_ms)), key=day)
     found = [(called, ", ".join(map(clock, times))) for called, times in days]
@@ -114,7 +114,7 @@ def _zones(times_ms: Iterable[int]) -> str:
 
 
 def visits(
-    found: Sequence[Found],
+    found: Sequence[VisitDetails],
     time_ms: int,
     obstacles: Mapping[bytes, Refused],
     letters: Mapping[bytes, Letter] | None = None,
@@ -142,14 +142,14 @@ def visits(
     return Answer(values, table(head, columns, rows))
 
 
-def value(found: Found, time_ms: int, obstacle: Refused | None) -> dict[str, Any]:
+def value(found: VisitDetails, time_ms: int, obstacle: Refused | None) -> dict[str, Any]:
     """Return a visit as a JSON object."""
     why = None if obstacle is None else obstacle.code
     return {"visit": found.id.hex(), "follows": found.follows(time_ms), "obstacle": why, **plain(found.visit)}
 
 
 def details(
-    found: Found,
+    found: VisitDetails,
     letter: Letter | None,
     prices: Mapping[bytes, Priced],
     time_ms: int,

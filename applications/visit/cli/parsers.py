@@ -19,11 +19,11 @@ from consilium.appkit import (
     wall_ms,
 )
 from consilium.applications.visit import client, contract
-from consilium.applications.visit.client import Fee, Found, Hours, desk_of
+from consilium.applications.visit.client import Fee, ListedOffer, VisitDetails, derive_session_key
 from consilium.applications.visit.contract import MINUTE_MS
 from consilium.applications.visit.errors import NO_SUCH_TIME
 from consilium.applications.visit.model import booking_token
-from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.booking_token import BookingToken
 from consilium.applications.visit.operations import queries
 from consilium.client import CertifiedState, Session, Wallet, credentials
 from consilium.contracts.api import DAY_MS, ID_BYTES
@@ -60,12 +60,12 @@ def moment(text: str) -> int:
     return local_times.read(text, wall_ms())
 
 
-def wished(text: str) -> int:
+def requested_time(text: str) -> int:
     """Parse a time like `moment`, or return NEXT for `next` or `now`."""
     return NEXT if text.strip().lower() in ("next", "now") else moment(text)
 
 
-def whose(text: str) -> Slip | bytes:
+def token_or_visit_id(text: str) -> BookingToken | bytes:
     """Parse a booking code, or a visit id or its prefix. Raises `visit.bad_code` or `cli.*`."""
     if _DIGITS.fullmatch(text.strip()) and len(text.strip()) <= 2 * ID_BYTES:
         return identifier("a visit's id")(text)
@@ -82,9 +82,9 @@ def practitioner(
     return open_wallet(practitioner_wallet, practitioner_passphrase_file)
 
 
-def desk(found: Found, clinician: Wallet, chain_id: bytes) -> SigningKey:
+def desk(found: VisitDetails, clinician: Wallet, chain_id: bytes) -> SigningKey:
     """Derive the clinician's session key for a visit. Raises `cli.bad_value` if another wallet made the offer."""
-    made = desk_of(clinician, chain_id, found.visit.offer)
+    made = derive_session_key(clinician, chain_id, found.visit.offer)
     if made.public != found.visit.desk:
         whose = "" if found.offer is None else f": use that of {found.offer.practitioner.hex()}"
         raise Refused(
@@ -148,7 +148,7 @@ async def fee(session: Session, text: str, notice_ms: int) -> Fee:
 
 async def free_place(
     session: Session, clinic: bytes, wanted_ms: int, practitioner: bytes | None, region: str
-) -> tuple[Hours, int]:
+) -> tuple[ListedOffer, int]:
     """Find the clinic's free slot at `wanted_ms`, or its next one, with a clinician who is authorised for the region.
 
     Raises:

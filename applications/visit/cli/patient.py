@@ -29,10 +29,10 @@ from consilium.appkit import (
 )
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import output, parsers
-from consilium.applications.visit.client import Found, Letter
+from consilium.applications.visit.client import Letter, VisitDetails
 from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.model.booking_note import NAME_CHARS_MAX
-from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.booking_token import BookingToken
 from consilium.client import Committed, Session, Wallet
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
@@ -44,11 +44,15 @@ app = group()
 
 Clinic = Annotated[bytes, argument("CLINIC", "The clinic's name or id.", parser=identity_id)]
 SlipArgument = Annotated[
-    Slip, argument("SLIP", "The code or link from the booking: VISIT-…", parser=booking_token.read)
+    BookingToken, argument("SLIP", "The code or link from the booking: VISIT-…", parser=booking_token.read)
 ]
 Whose = Annotated[
-    Slip | bytes,
-    argument("SLIP|VISIT", "The patient's code or link (VISIT-…), or the visit's id.", parser=parsers.whose),
+    BookingToken | bytes,
+    argument(
+        "SLIP|VISIT",
+        "The patient's code or link (VISIT-…), or the visit's id.",
+        parser=parsers.token_or_visit_id,
+    ),
 ]
 With = Annotated[
     bytes | None,
@@ -56,12 +60,12 @@ With = Annotated[
 ]
 
 
-def at_home(node: Node) -> Signer:
+def anonymous_patient(node: Node) -> Signer:
     """Return a throwaway signer for a patient. The booking code signs, and an institution's node relays."""
     return Signer(Wallet.create("at home"))
 
 
-def whoever(
+def clinic_or_patient(
     node: Node,
     wallet_file: options.Signer = None,
     speaks_for: options.As = None,
@@ -73,7 +77,7 @@ def whoever(
     except Refused as refusal:
         if refusal.code != "cli.bad_value":
             raise
-        return at_home(node)
+        return anonymous_patient(node)
 
 
 @app.command("offers", epilog=example("consilium visit offers 'North Hospital' --days 14 --node demo/node-1"))
@@ -101,7 +105,7 @@ async def offers(
         "--region DE-BY --voucher GR3X-… --node demo/node-1",
     ),
 )
-@signed(by=at_home)
+@signed(by=anonymous_patient)
 async def book(
     session: Session,
     report: Report,
@@ -111,7 +115,7 @@ async def book(
         argument(
             "WHEN",
             "A free time in your time zone, such as 'tomorrow 9:20', or `next`.",
-            parser=parsers.wished,
+            parser=parsers.requested_time,
         ),
     ],
     name: Annotated[str, option("--name TEXT", "Your name, as on your identity document.")],
@@ -129,7 +133,7 @@ async def book(
     ] = None,
     who: With = None,
     again: Annotated[
-        Slip | None,
+        BookingToken | None,
         option(
             "--slip SLIP",
             "To retry after a lost connection, give the booking code that was shown, so that you book only "
@@ -169,7 +173,7 @@ async def book(
     return await _booked(session, own)
 
 
-async def _standing(session: Session, own: Slip) -> Found | None:
+async def _standing(session: Session, own: BookingToken) -> VisitDetails | None:
     """Return the visit booked with this code, or None."""
     try:
         return await client.show(session, own.visit)
@@ -179,7 +183,7 @@ async def _standing(session: Session, own: Slip) -> Found | None:
         return None
 
 
-async def _booked(session: Session, own: Slip) -> Answer:
+async def _booked(session: Session, own: BookingToken) -> Answer:
     found = await client.show(session, own.visit)
     value = {
         "slip": own.code,
@@ -210,7 +214,7 @@ def _reading(form: bytes) -> str:
         "consilium visit join 9f3e… --practitioner lee.wallet --node demo/node-0",
     ),
 )
-@signed(by=at_home)
+@signed(by=anonymous_patient)
 async def join(
     session: Session,
     visit: Whose,
@@ -226,9 +230,9 @@ async def join(
 
     The portal does this when you join the video call. Use this command if you talk in another way.
     """
-    identifier = visit.visit if isinstance(visit, Slip) else visit
+    identifier = visit.visit if isinstance(visit, BookingToken) else visit
     found = await client.show(session, identifier)
-    if isinstance(visit, Slip):
+    if isinstance(visit, BookingToken):
         if not agree:
             read = _reading(await client.form_of(session, found.visit.clinic))
             raise Refused("cli.bad_value", f"read the form first ({read}), then add --agree")
@@ -245,26 +249,26 @@ async def join(
 
 
 @app.command("confirm", epilog=example("consilium visit confirm VISIT-K7QM-… --node demo/node-1"))
-@signed(by=at_home)
+@signed(by=anonymous_patient)
 async def confirm(session: Session, own: SlipArgument) -> Answer:
     """Confirm that the visit took place, so that its fee is due."""
-    return await _said(
+    return await _change_state(
         session, own, "kept", client.confirm, "the visit took place, and its fee, if it has one, is owed"
     )
 
 
 @app.command("object", epilog=example("consilium visit object VISIT-K7QM-… --node demo/node-1"))
-@signed(by=at_home)
+@signed(by=anonymous_patient)
 async def object_(session: Session, own: SlipArgument) -> Answer:
     """Say, within a day, that the visit did not take place. You owe nothing unless you later confirm it."""
-    return await _said(session, own, "disputed", client.object, "you objected: nothing is owed")
+    return await _change_state(session, own, "disputed", client.object, "you objected: nothing is owed")
 
 
-async def _said(
+async def _change_state(
     session: Session,
-    own: Slip,
+    own: BookingToken,
     state: contract.State,
-    say: Callable[[Session, Slip], Awaitable[Committed]],
+    say: Callable[[Session, BookingToken], Awaitable[Committed]],
     told: str,
 ) -> Answer:
     """Submit the operation that moves a visit to `state`. A retry after success gives the same message."""

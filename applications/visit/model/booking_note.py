@@ -13,7 +13,7 @@ from typing import Annotated, Final
 import msgspec
 
 from consilium.applications.visit.errors import BAD_LETTER
-from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.booking_token import BookingToken
 from consilium.client import THING_LETTER_BYTES_MAX, boxes, texts
 from consilium.ledger.api import Refused, Tag, codec
 
@@ -43,7 +43,7 @@ class Letter(codec.Wire, frozen=True):
     patient: codec.Bytes16 | None = None
 
 
-def seal(letter: Letter, slip: Slip, clinic: bytes) -> bytes:
+def seal(letter: Letter, slip: BookingToken, clinic: bytes) -> bytes:
     """Encrypt a note for the booking token and the clinic's X25519 key. Raises `visit.bad_letter` if it is too long.
 
     Encryption is deterministic, so the same bytes can be resent after an interrupted booking.
@@ -61,7 +61,7 @@ def seal(letter: Letter, slip: Slip, clinic: bytes) -> bytes:
     return boxes.seal_from(once, clinic, slip.letter_key) + sealed
 
 
-def open_as_patient(sealed: bytes, slip: Slip) -> Letter:
+def open_as_patient(sealed: bytes, slip: BookingToken) -> Letter:
     """Decrypt a booking note with the patient's token. Raises `visit.bad_letter` on failure."""
     return _opened(sealed, slip.letter_key)
 

@@ -22,7 +22,7 @@ _SIGNING: Final = Tag("consilium/visit/slip/1")
 _LETTER: Final = Tag("consilium/visit/letter-key/1")
 
 
-class Slip:
+class BookingToken:
     """A booking token and the keys derived from it."""
 
     def __init__(self, secret: bytes) -> None:
@@ -51,7 +51,7 @@ class Slip:
         return f"{page.rstrip('/')}/#/visit/{self.code}" if page else LINK + self.code
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Slip) and self.secret == other.secret
+        return isinstance(other, BookingToken) and self.secret == other.secret
 
     def __hash__(self) -> int:
         return hash(self.secret)
@@ -60,11 +60,11 @@ class Slip:
         return "Slip(…)"
 
 
-def new() -> Slip:
+def new() -> BookingToken:
     """Generate a new, unused booking token."""
-    return Slip(random(secret_codes.SECRET_BYTES))
+    return BookingToken(random(secret_codes.SECRET_BYTES))
 
 
-def read(text: str) -> Slip:
+def read(text: str) -> BookingToken:
     """Parse a typed booking code or QR code link. Raises `visit.bad_code` if it is invalid."""
-    return Slip(secret_codes.read_slip(WORD, text, BAD_CODE))
+    return BookingToken(secret_codes.read_slip(WORD, text, BAD_CODE))

@@ -15,6 +15,6 @@ _ASKED: Final = Tag("consilium/visit/desk/1")
 _SEED: Final = Tag("consilium/visit/desk-seed/1")
 
 
-def desk_of(practitioner: Wallet, chain_id: bytes, offer: bytes) -> SigningKey:
+def derive_session_key(practitioner: Wallet, chain_id: bytes, offer: bytes) -> SigningKey:
     """Derive the session key for an offer. Ed25519 signatures are deterministic, so a signature serves as the seed."""
     return SigningKey(_SEED.digest(practitioner.signing.sign(_ASKED.digest(chain_id, offer))))

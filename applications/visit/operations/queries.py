@@ -17,7 +17,7 @@ from consilium.ledger.api import Refused, StateReader
 DAYS_MAX: Final = 60
 """The maximum number of days in one query."""
 
-Follows = Literal["agree", "come", "free", "owed", "say", "settle", "wait"]
+NextStep = Literal["agree", "come", "free", "owed", "say", "settle", "wait"]
 """A visit's next step:
 
     come     both sides join, from `opens_ms`
@@ -31,7 +31,7 @@ Follows = Literal["agree", "come", "free", "owed", "say", "settle", "wait"]
 
 
 @dataclass(frozen=True, slots=True)
-class Hours:
+class ListedOffer:
     """A clinic's offer with its id."""
 
     id: bytes
@@ -50,7 +50,7 @@ class Hours:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class VisitDetails:
     """A visit with its id and its offer, which is None if the offer has been removed."""
 
     id: bytes
@@ -78,7 +78,7 @@ class Found:
         visit = self.visit
         return visit.state == "missed" and (visit.clinician_ms is None or time_ms < visit.from_ms)
 
-    def follows(self, time_ms: int) -> Follows:
+    def follows(self, time_ms: int) -> NextStep:
         """Return the visit's next step at this block time."""
         visit, is_late = self.visit, time_ms >= contract.pledged_until_ms(self.visit.until_ms)
         match visit.state:
@@ -97,33 +97,33 @@ class Found:
                 return "free"
 
 
-async def hours(session: Session, clinic: bytes, from_ms: int, until_ms: int) -> list[Hours]:
+async def hours(session: Session, clinic: bytes, from_ms: int, until_ms: int) -> list[ListedOffer]:
     """Return a clinic's offers that begin on the UTC days of this period, in time order."""
     last = min(until_ms, from_ms + DAYS_MAX * DAY_MS)
-    found: list[Hours] = []
+    found: list[ListedOffer] = []
     for day_ms in range(from_ms - from_ms % DAY_MS, last, DAY_MS):
         listed = await standing(
             session, contract.DAYS, contract.OFFERS, clinic, contract.day_key(max(day_ms, 0))
         )
-        found += [Hours(one.id, one.thing) for one in listed]
+        found += [ListedOffer(one.id, one.thing) for one in listed]
     return sorted(found, key=lambda one: (one.offer.from_ms, one.id))
 
 
-async def show(session: Session, visit: bytes) -> Found:
+async def show(session: Session, visit: bytes) -> VisitDetails:
     """Return a visit by its id. Raises `visit.unknown` if it does not exist."""
-    return (await look(session, [visit]))[0]
+    return (await load_visits(session, [visit]))[0]
 
 
-async def look(session: Session, visits: Sequence[bytes]) -> list[Found]:
+async def load_visits(session: Session, visits: Sequence[bytes]) -> list[VisitDetails]:
     """Return several visits by id. Raises `visit.unknown` if one does not exist."""
 
-    def read(state: StateReader) -> list[Found] | bytes:
-        found = list[Found]()
+    def read(state: StateReader) -> list[VisitDetails] | bytes:
+        found = list[VisitDetails]()
         for one in visits:
             visit = contract.VISITS.get(state, one)
             if visit is None:
                 return one
-            found.append(Found(one, visit, contract.OFFERS.get(state, visit.offer)))
+            found.append(VisitDetails(one, visit, contract.OFFERS.get(state, visit.offer)))
         return found
 
     answer = await CertifiedState(session.rpc).judge(read)
@@ -132,20 +132,22 @@ async def look(session: Session, visits: Sequence[bytes]) -> list[Found]:
     return answer
 
 
-async def visits(session: Session, clinic: bytes, from_ms: int, until_ms: int) -> list[Found]:
+async def visits(session: Session, clinic: bytes, from_ms: int, until_ms: int) -> list[VisitDetails]:
     """Return the visits of a clinic's offers that begin on the UTC days of this period, in time order.
 
     Only the most recently cancelled visits of each offer are included.
     """
     found = await hours(session, clinic, from_ms, until_ms)
     named = [one for each in found for one in (*each.offer.places, *each.offer.cancelled) if one is not None]
-    return sorted(await look(session, named), key=lambda one: (one.visit.from_ms, one.visit.state, one.id))
+    return sorted(
+        await load_visits(session, named), key=lambda one: (one.visit.from_ms, one.visit.state, one.id)
+    )
 
 
 async def obstacle(state: CertifiedState, offer: Offered, region: str, time_ms: int) -> Refused | None:
     """Return the error that stops an offer's clinician from seeing a patient in a region at `time_ms`, or None."""
     try:
-        await state.judge(partial(contract.require_able, offer=offer, region=region, time_ms=time_ms))
+        await state.judge(partial(contract.require_authorised, offer=offer, region=region, time_ms=time_ms))
     except Refused as refusal:
         if refusal.code not in (contract.NOT_LICENSED.code, contract.NOT_PERMITTED.code):
             raise
@@ -153,7 +155,7 @@ async def obstacle(state: CertifiedState, offer: Offered, region: str, time_ms: 
     return None
 
 
-async def obstacles(session: Session, found: Sequence[Found]) -> dict[bytes, Refused]:
+async def obstacles(session: Session, found: Sequence[VisitDetails]) -> dict[bytes, Refused]:
     """Return, by visit id, the errors of visits that cannot be joined because a licence or permit has ended."""
     state, time_ms, known = CertifiedState(session.rpc), await session.tip_ms(), dict[bytes, Refused]()
     for one in found:

@@ -11,7 +11,7 @@ from consilium.applications.accounts import client as accounts, contract as mone
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.tests.bank import fund
 from consilium.applications.visit import client, contract
-from consilium.applications.visit.client import Fee, Hours, Letter, Slip, desk_of
+from consilium.applications.visit.client import BookingToken, Fee, Letter, ListedOffer, derive_session_key
 from consilium.client.operations.network import credentials, documents
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -23,7 +23,7 @@ from consilium.testkit.memory.network import MemoryNetwork, network, staff
 FORM = b"I agree to be seen by video."
 FEE = 40_00
 PAPER = Voucher(bytes(range(16)))
-SLIP = Slip(bytes(range(100, 116)))
+SLIP = BookingToken(bytes(range(100, 116)))
 LETTER = Letter("Ada Example", "1969-03-01", "+49 30 1234", "My knee hurts")
 REGION = "DE-BY"
 
@@ -35,7 +35,7 @@ class Clinic:
     care: MemoryNetwork
     dora: Wallet
     licence: bytes
-    hours: Hours
+    hours: ListedOffer
     currency: bytes
 
     @property
@@ -48,9 +48,9 @@ class Clinic:
 
     @property
     def desk(self) -> SigningKey:
-        return desk_of(self.dora, self.north.chain_id, self.hours.id)
+        return derive_session_key(self.dora, self.north.chain_id, self.hours.id)
 
-    async def book(self, place: int = 0, **more: Any) -> Slip:
+    async def book(self, place: int = 0, **more: Any) -> BookingToken:
         given: dict[str, Any] = {"region": REGION, "voucher": PAPER.code, "own": SLIP, **more}
         return await client.book(self.home, self.hours, place, LETTER, **given)
 
@@ -120,4 +120,4 @@ async def clinic(**options: Any) -> AsyncIterator[Clinic]:
         dora, licence, offered, usd = await prepare(care, **options)
         found = await care.north.state(contract.OFFERS, offered)
         assert found is not None
-        yield Clinic(care, dora, licence, Hours(offered, found), usd)
+        yield Clinic(care, dora, licence, ListedOffer(offered, found), usd)

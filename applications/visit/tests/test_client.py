@@ -9,7 +9,7 @@ import pytest
 from consilium.applications.accounts import client as accounts, contract as money
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.contract import MINUTE_MS
-from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.booking_token import BookingToken
 from consilium.applications.visit.tests.clinic import FEE, LETTER, PAPER, SLIP, Clinic, clinic
 from consilium.client.operations.identity.carrying import carry
 from consilium.client.session import Session
@@ -82,7 +82,7 @@ async def test_what_a_clinic_cancels_gives_the_money_back_in_the_same_moment() -
 
 async def test_a_clinic_settles_its_days_and_gets_or_gives_what_is_due() -> None:
     async with clinic(in_ms=SOON) as here:
-        had, other = await here.has(), Slip(bytes(range(50, 66)))
+        had, other = await here.has(), BookingToken(bytes(range(50, 66)))
         await here.book()
         await here.book(2, own=other, voucher=None, payer=await pledged(here, other))
         await here.begin("clinician", "patient")
@@ -106,7 +106,7 @@ async def test_what_a_patient_cancels_gives_the_money_back_when_the_clinic_settl
         assert await client.tidy(here.north) == []
 
 
-async def pledged(here: Clinic, own: Slip) -> bytes:
+async def pledged(here: Clinic, own: BookingToken) -> bytes:
     """South pays for somebody: it has set the fee aside for the third place."""
     until_ms = contract.pledged_until_ms(here.hours.begins_ms(3))
     fact = money.Awaited(contract.OWED.name, here.north.identity, own.visit)

@@ -67,7 +67,7 @@ class Day:
         keep(dora, "dora.wallet")
         found = await care.north.state(contract.OFFERS, offered)
         assert found is not None
-        here = clinic.Clinic(care, dora, licence, client.Hours(offered, found), usd)
+        here = clinic.Clinic(care, dora, licence, client.ListedOffer(offered, found), usd)
         for act in self.acts:
             await act(here)
 
@@ -138,7 +138,7 @@ def test_what_is_typed_wrong_is_named(changed: tuple[str, str], code: str, statu
         (parsers.region, "DEU", "cli.bad_value"),
         (booking_token.read, "VISIT-K7QM", "visit.bad_code"),
         (booking_token.read, PAPER.code, "visit.bad_code"),
-        (parsers.whose, SLIP.code[:-1] + "0", "visit.bad_code"),
+        (parsers.token_or_visit_id, SLIP.code[:-1] + "0", "visit.bad_code"),
         (parsers.moment, "soon", "cli.bad_value"),
     ],
 )

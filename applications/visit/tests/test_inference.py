@@ -7,7 +7,7 @@ from consilium.applications.accounts.tests import cases as bank
 from consilium.applications.visit import contract
 from consilium.applications.visit.model import booking_note
 from consilium.applications.visit.model.booking_note import Letter
-from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.booking_token import BookingToken
 from consilium.applications.visit.tests import cases
 from consilium.client.crypto import boxes
 from consilium.client.operations.identity import carried
@@ -19,7 +19,7 @@ CLINIC = boxes.box_key_of(b"\x01" * 32)
 ADA = Letter("Ada Example", "1969-03-01", "+49 30 1234", "My knee hurts", bytes(range(16)))
 
 
-def booked(world: ContractHarness, own: Slip, place: int) -> list[codec.Wire]:
+def booked(world: ContractHarness, own: BookingToken, place: int) -> list[codec.Wire]:
     """What the ledger is given of one visit from booking to agreement, each signed by the slip."""
     who = Actor("ada", own.signing, own.visit)
     text = letter_digest(booking_note.seal(ADA, own, CLINIC.public))
@@ -46,7 +46,7 @@ def values_in(bodies: list[codec.Wire]) -> set[bytes]:
 
 def test_two_visits_of_one_person_share_nothing_of_theirs() -> None:
     world = ContractHarness()
-    first, second = (booked(world, Slip(bytes([number]) * 16), number) for number in (1, 2))
+    first, second = (booked(world, BookingToken(bytes([number]) * 16), number) for number in (1, 2))
     shared = values_in(first) & values_in(second)
     assert shared == {some("hours"), cases.form_of()}
     assert not any(

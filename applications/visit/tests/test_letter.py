@@ -6,11 +6,11 @@ import pytest
 
 from consilium.applications.visit.model import booking_note
 from consilium.applications.visit.model.booking_note import Letter
-from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.booking_token import BookingToken
 from consilium.client.crypto import boxes
 from consilium.ledger.errors import Refused
 
-SLIP, OTHER = Slip(bytes(16)), Slip(bytes(15) + b"\x01")
+SLIP, OTHER = BookingToken(bytes(16)), BookingToken(bytes(15) + b"\x01")
 CLINIC, SOMEBODY = (boxes.box_key_of(bytes([number]) * 32) for number in (1, 2))
 ADA = Letter("Ada Example", "1969-03-01", "+49 30 1234", "My knee hurts \N{WINKING FACE}", bytes(16))
 

@@ -16,10 +16,10 @@ from consilium.applications.accounts.contract import Part
 from consilium.applications.accounts.model import voucher
 from consilium.applications.claims.cli import parsers as claims
 from consilium.applications.claims.contract import Evidence
-from consilium.applications.claims.store import Book as ClaimsBook
+from consilium.applications.claims.store import ClaimsDatabase as ClaimsBook
 from consilium.applications.claims.tests.town import published
 from consilium.applications.claims.workflows.billing import Billing
-from consilium.applications.claims.workflows.payer import Paying
+from consilium.applications.claims.workflows.payer import PayerService
 from consilium.applications.claims.workflows.sync import catch_up
 from consilium.applications.prescription import client as prescriptions
 from consilium.applications.prescription.formats import typed_orders as medicines
@@ -27,11 +27,11 @@ from consilium.applications.prescription.model.document import Limits
 from consilium.applications.prescription.tests.test_client import WRITTEN, given
 from consilium.applications.supply import client as supply
 from consilium.applications.supply.cli import selling
-from consilium.applications.supply.store.database import Book as StockBook
+from consilium.applications.supply.store.database import InventoryDatabase as StockBook
 from consilium.applications.supply.tests.traders import PREFIX, Trader, code
 from consilium.applications.supply.workflows.typed_events import named
 from consilium.applications.visit import client, contract
-from consilium.applications.visit.client import Fee, Letter, desk_of
+from consilium.applications.visit.client import Fee, Letter, derive_session_key
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.network import credentials, documents
 from consilium.client.operations.records import records
@@ -106,7 +106,7 @@ class Town:
         opened = await records.open_compartments(own, ada, self.clinic.identity, lambda _: None)
         return opened.identity
 
-    async def insure(self, paying: Paying, billing: Billing) -> Any:
+    async def insure(self, paying: PayerService, billing: Billing) -> Any:
         """Ada's insurer covers her by its published plan, and the clinic has seen her card. Returns what it bills."""
         insurer, clinic = self.insurer, self.clinic
         today = datetime.fromtimestamp(clinic.clock_ms / 1000, UTC).date()
@@ -115,7 +115,7 @@ class Town:
         said = claims.coverage(insurer.identity, bytes(range(16)), "Ada Example", today, None)
         card = await paying.cover(said, bytes(range(16)), plan)
         known = await billing.take(card.shown)
-        service = claims.Service("VISIT", Decimal(1), today, "150 USD")
+        service = claims.TypedService("VISIT", Decimal(1), today, "150 USD")
         return claims.claim(clinic.identity, known, await billing.plans.on(plan, today), service, today=today)
 
 
@@ -128,7 +128,7 @@ async def test_what_came_of_a_visit_is_one_transaction_though_the_primary_dies(t
         town = Town(cluster, clinic=1 if await leading(cluster) == 0 else 0)
         clinic, pharmacy, insurer = town.clinic, town.pharmacy, town.insurer
         euros, (lee, licence), ada = await town.fund(), await town.licensed(), await town.chart()
-        billing, paying = Billing(clinic, bills), Paying(insurer, covers)
+        billing, paying = Billing(clinic, bills), PayerService(insurer, covers)
         bill = await town.insure(paying, billing)
 
         # Ada books from home, and both come.
@@ -144,7 +144,7 @@ async def test_what_came_of_a_visit_is_one_transaction_though_the_primary_dies(t
         own = await client.book(
             home, hours, 0, Letter("Ada Example"), region="DE-BY", voucher=town.paper.code
         )
-        desk = desk_of(lee, clinic.chain_id, offered)
+        desk = derive_session_key(lee, clinic.chain_id, offered)
         await client.join(clinic, desk, visit=own.visit)
         await client.join(home, own)
 

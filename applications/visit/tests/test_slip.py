@@ -6,9 +6,9 @@ import pytest
 
 from consilium.applications.visit import hooks
 from consilium.applications.visit.model import booking_token
-from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.booking_token import BookingToken
 
-SLIP = Slip(bytes(range(16)))
+SLIP = BookingToken(bytes(range(16)))
 
 
 @pytest.mark.parametrize(

@@ -20,14 +20,14 @@ from consilium.client.crypto.envelope import Context, ParsedEnvelope, SignedHead
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
 from consilium.client.custody import institutions
-from consilium.client.custody.quorum_request import Gathering
+from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.custody.releases import (
     FETCH_BYTES_MAX as FETCH_BYTES_MAX,
     FETCH_TIMEOUT_S as FETCH_TIMEOUT_S,
     PAGES_MAX as PAGES_MAX,
     WITHHELD_BYTES as WITHHELD_BYTES,
     Answer,
-    released,
+    fetch_release,
 )
 from consilium.client.documents import part2_notice
 from consilium.client.operations.network.history import in_parts, records_of
@@ -129,7 +129,7 @@ class Fetched(Sequence[Opened]):
         return self.opened[index]
 
 
-class _Wanted(NamedTuple):
+class _DecryptionInput(NamedTuple):
     """The inputs needed to decrypt one record."""
 
     identifier: bytes
@@ -139,7 +139,7 @@ class _Wanted(NamedTuple):
     partials: list[Partial]
 
 
-class _Known:
+class _LedgerCache:
     """A cache of record entries and compartment keys for the duration of one read."""
 
     def __init__(self, session: Session) -> None:
@@ -292,7 +292,7 @@ async def collect(
         Refused: if every custodian rejects the whole request; otherwise as `fetch`.
     """
     custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
-    known = _Known(session)
+    known = _LedgerCache(session)
     opening = cache(opening)  # runs once, however many custodians answer
     attempts = copy_attempts()
     while True:
@@ -327,7 +327,7 @@ def is_being_copied(asked: Asked, missing: Iterable[records.Record | None]) -> b
 
 
 async def _collect(
-    known: _Known,
+    known: _LedgerCache,
     asked: Asked,
     custodians: Sequence[RpcClient],
     envelope_bytes_max: int | None,
@@ -341,12 +341,14 @@ async def _collect(
     signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
 
     async def release(custodian: RpcClient) -> Answer | Refused:
-        answer = await released(asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max)
+        answer = await fetch_release(
+            asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max
+        )
         if _has_records(answer):
             opening()
         return answer
 
-    async with Gathering[int, Answer | Refused]() as custody:
+    async with ConcurrentRequests[int, Answer | Refused]() as custody:
         for place, custodian in enumerate(custodians):
             custody.ask(place, release(custodian))
         if names_all:
@@ -366,7 +368,7 @@ async def _collect(
 
 
 async def _unanswered(
-    known: _Known, asked: Asked, answers: Sequence[tuple[RpcClient, Answer | Refused]], found: Fetched
+    known: _LedgerCache, asked: Asked, answers: Sequence[tuple[RpcClient, Answer | Refused]], found: Fetched
 ) -> list[Withheld]:
     """Return the allowed records that are missing because none of their own custodians gave an answer.
 
@@ -392,7 +394,7 @@ async def _unanswered(
         epoch = await known.session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
         keepers = [clients.get(one) for one in (epoch.custodians if epoch else ())]
         own = [answer for client, answer in heard if client in keepers]
-        declined = [one.refusal for one in _said(verdict, own) if one.record is None]
+        declined = [one.refusal for one in _withheld_reasons(verdict, own) if one.record is None]
         if len(declined) == len(own) and (reasons := declined or refusals):
             withheld += [Withheld(verdict, identifier, reasons[0]) for identifier in identifiers]
     return withheld
@@ -411,7 +413,7 @@ def _in_order(answers: Mapping[int, Answer | Refused]) -> list[Answer | Refused]
     return [answers[place] for place in sorted(answers)]
 
 
-async def _early(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched | None:
+async def _early(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched | None:
     """Return the allowed records if these responses suffice to decrypt all of them, otherwise None."""
     heard = [answer for answer in answers if isinstance(answer, Answer)]
     if not heard:
@@ -427,7 +429,7 @@ async def _early(known: _Known, asked: Asked, answers: Sequence[Answer | Refused
     return None if found.withheld else found
 
 
-async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched:
+async def _read(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched:
     """Decrypt the released records and list the rest as withheld."""
     session = known.session
     refusals = by_relevance([answer for answer in answers if isinstance(answer, Refused)])
@@ -445,7 +447,7 @@ async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]
     if not heard:
         raise refusals[0] if refusals else Refused("sealing.too_few_partials", "no custodian was asked")
     withheld = _left_out(asked, heard, refusals)
-    wanted: list[_Wanted] = []
+    wanted: list[_DecryptionInput] = []
     for identifier, (record, verdict) in decided.items():
         if not any(identifier in answer.partials for answer in heard):
             continue
@@ -461,7 +463,7 @@ async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]
             missing = Refused("sealing.wrong_anchor", f"the envelope of record {identifier.hex()} is missing")
             withheld.append(Withheld(verdict, identifier, missing))
             continue
-        wanted.append(_Wanted(identifier, record, key, envelopes[0], given))
+        wanted.append(_DecryptionInput(identifier, record, key, envelopes[0], given))
     opened = await _open_in_threads(session.chain_id, wanted)
     authors = {one.identifier: one.record.author for one in wanted}
     vouched = await _vouched(
@@ -489,7 +491,7 @@ async def _with_reasons(
         replace(one, written=known[decided[one.record][0].author, decided[one.record][0].bundle])
         for one in opened
     ]
-    return tuple(sorted(told, key=lambda one: writing.apart(one.written)))
+    return tuple(sorted(told, key=lambda one: writing.confirmation_rank(one.written)))
 
 
 def _decided(
@@ -516,7 +518,7 @@ def _left_out(asked: Asked, heard: Sequence[Answer], refusals: Sequence[Refused]
     for index, verdict in enumerate(asked.decision.verdicts):
         if not verdict.allow:
             continue
-        said = _said(index, heard)
+        said = _withheld_reasons(index, heard)
         whole = next((one for one in said if one.record is None), None)
         if verdict.records is None:
             found = {one.record: one for one in said if one.record is not None}
@@ -545,7 +547,7 @@ def _left_out(asked: Asked, heard: Sequence[Answer], refusals: Sequence[Refused]
     return withheld
 
 
-def _said(verdict: int, heard: Sequence[Answer]) -> list[Withheld]:
+def _withheld_reasons(verdict: int, heard: Sequence[Answer]) -> list[Withheld]:
     """Return the custodians' reasons for withholding records of one verdict."""
     return [
         Withheld(verdict, one.record, Refused(one.code, one.detail))
@@ -557,7 +559,7 @@ def _said(verdict: int, heard: Sequence[Answer]) -> list[Withheld]:
 
 def _reason(verdict: int, record: bytes, heard: Sequence[Answer], refusals: Sequence[Refused]) -> Refused:
     """Return the error that explains why a record has too few partial decryptions."""
-    named = [one.refusal for one in _said(verdict, heard) if one.record in (record, None)]
+    named = [one.refusal for one in _withheld_reasons(verdict, heard) if one.record in (record, None)]
     if named or refusals:
         return [*named, *refusals][0]
     return Refused("sealing.too_few_partials", f"record {record.hex()}")
@@ -612,7 +614,7 @@ async def compartment_key(session: Session, compartment: bytes, number: int) -> 
     return CompartmentKey(session.chain_id, compartment, number, tuple(epoch.commitments))
 
 
-async def _open_in_threads(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
+async def _open_in_threads(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
     """Decrypt records in threads, returning each record or its error. The curve arithmetic releases the GIL."""
     size = max(RECORDS_PER_THREAD_MIN, -(-len(wanted) // OPENING_THREADS))
     parts = [wanted[start : start + size] for start in range(0, len(wanted), size)]
@@ -620,13 +622,13 @@ async def _open_in_threads(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[O
     return [one for part in opened for one in part]
 
 
-def _open_all(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
+def _open_all(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
     """Decrypt records in batches, returning each record or its error."""
     starts = range(0, len(wanted), RECORDS_TOGETHER_MAX)
     return [one for at in starts for one in _open_together(chain_id, wanted[at : at + RECORDS_TOGETHER_MAX])]
 
 
-def _open_together(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
+def _open_together(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
     """Decrypt one batch of records, computing the arithmetic of all proofs in one call."""
     read: dict[int, Opened | Refused] = {}
     anchored: dict[int, tuple[ParsedEnvelope, Context]] = {}
@@ -641,7 +643,7 @@ def _open_together(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | 
         for place, (parsed, _) in anchored.items()
         for claim in sealing.claims_of(parsed.head, wanted[place].key, wanted[place].partials)
     )
-    with group.computed_ahead(claims):
+    with group.precomputed_claims(claims):
         for place, (parsed, context) in anchored.items():
             try:
                 opened = sealing.open_parsed(parsed, context, wanted[place].key, wanted[place].partials)

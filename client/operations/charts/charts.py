@@ -18,7 +18,7 @@ from consilium.client.operations.charts.access import (
     Withheld,
 )
 from consilium.client.operations.charts.decisions import ENDED, FROM_LEDGER, Decisions
-from consilium.client.operations.charts.linking import Linked
+from consilium.client.operations.charts.linking import LinkedAccount
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.operations.records.records import general_compartment
@@ -186,7 +186,7 @@ async def read_records(
         # Do not prefetch if this slice may be the last, because every request appears in the patient's access log.
         return waiting[0] if waiting and in_a_row < WITHHELD_SLICES_MAX - 1 else None
 
-    async with _Ahead(read, following) as ahead:
+    async with _Prefetcher(read, following) as ahead:
         while waiting:
             part = waiting.pop(0)
             asked, slice_ = await ahead.read(part)
@@ -217,7 +217,7 @@ async def read_records(
 _Outcome = tuple[Asked, Slice | Refused]
 
 
-class _Ahead:
+class _Prefetcher:
     """Prefetches the next slice once custodians start releasing the current one, so at most two are in memory.
 
     As an async context manager, it cancels an unused prefetch on exit.
@@ -259,7 +259,7 @@ class _Ahead:
             running = asyncio.create_task(self._read(part, partial(self._opening, part)))
             self._next = part, running, monotonic_s()
 
-    async def __aenter__(self) -> _Ahead:
+    async def __aenter__(self) -> _Prefetcher:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -384,7 +384,7 @@ async def _read_account(
 
 async def links_in(
     session: Session, wallet: Wallet, custodians: Sequence[RpcClient], asker: Asker = BY_HAND
-) -> list[Linked]:
+) -> list[LinkedAccount]:
     """Return the accounts linked to a wallet's account, including links made with an earlier wallet.
 
     Finding those earlier links reads the chart, from `custodians` or else through the session's node.

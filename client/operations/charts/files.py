@@ -21,13 +21,18 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from consilium.client.crypto.envelope import RESOURCE_ID_CHARS_MAX, Context, HeaderFields, SignedHeader
-from consilium.client.crypto.record_streams import BEGINNING_BYTES, ResumedOpening, seal_pieces, split_head
+from consilium.client.crypto.record_streams import (
+    BEGINNING_BYTES,
+    ResumableDecryptor,
+    seal_pieces,
+    split_head,
+)
 from consilium.client.crypto.records import data_key_with_partials
 from consilium.client.crypto.release import Partial, open_release
 from consilium.client.custody import institutions
-from consilium.client.custody.encrypted_files import Note, SealedFile, Sealer, envelope_bytes, fingerprint
+from consilium.client.custody.encrypted_files import Note, Sealer, StagedFile, envelope_bytes, fingerprint
 from consilium.client.custody.partial_files import PartFile, part_bytes
-from consilium.client.custody.quorum_request import Gathering
+from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.documents import part2_notice
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Asked, release_digest
@@ -153,7 +158,7 @@ async def send(
             pieces, length, context, place.point, author.keys, place.custodians, about
         )
 
-    with await asyncio.to_thread(SealedFile, source, scratch or source.parent) as sealed:
+    with await asyncio.to_thread(StagedFile, source, scratch or source.parent) as sealed:
         mark = await asyncio.to_thread(fingerprint, source, sealed_to)
         note = await asyncio.to_thread(sealed.found, mark)
         if note is None:
@@ -209,7 +214,7 @@ async def _anchored(session: Session, note: Note) -> Committed | None:
     return done if await session.state(records.RECORDS, note.record) is not None else None
 
 
-async def _upload(rpc: RpcClient, digest: bytes, sealed: SealedFile, progress: Progress) -> None:
+async def _upload(rpc: RpcClient, digest: bytes, sealed: StagedFile, progress: Progress) -> None:
     """Upload until the vault has the whole envelope, resuming after lost connections."""
     url, token = rpc.urls[0], rpc.token
     failures, before = 0, -1
@@ -311,14 +316,14 @@ async def fetch(
     context = Context(session.chain_id, record, known.compartment, known.epoch, known.author)
     signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
 
-    def opening(sources: Sequence[_Source]) -> ResumedOpening:
+    def opening(sources: Sequence[_Source]) -> ResumableDecryptor:
         """Start decrypting with the first valid envelope, because a custodian may send a wrong one."""
         problem = Refused("sealing.too_few_partials", f"record {record.hex()}")
         for source in sources:
             try:
                 head = split_head((source.beginning,)).head
                 data_key, _ = data_key_with_partials(head, context, key, [one.partial for one in sources])
-                return ResumedOpening(source.beginning, context, known.anchor, data_key)
+                return ResumableDecryptor(source.beginning, context, known.anchor, data_key)
             except Refused as refusal:
                 problem = refusal
         raise problem
@@ -369,7 +374,7 @@ async def _sources(
     """
     sources: list[_Source] = []
     refusals: list[Refused] = []
-    async with Gathering[RpcClient, _Source]() as asking:
+    async with ConcurrentRequests[RpcClient, _Source]() as asking:
         for custodian in custodians:
             asking.ask(custodian, _ask(asked, custodian, record, signature))
         while (answer := await asking.next()) is not None:
@@ -412,7 +417,7 @@ class _Download(NamedTuple):
     custodians: list[RpcClient]
     progress: Progress
 
-    async def run(self, opening: ResumedOpening, part: PartFile) -> None:
+    async def run(self, opening: ResumableDecryptor, part: PartFile) -> None:
         """Download and verify the rest of the envelope. Raises Refused."""
         self.progress(part.size, opening.header.payload_bytes)
         turn = failures = 0
@@ -437,7 +442,7 @@ class _Download(NamedTuple):
                 await asyncio.sleep(BACKOFF.delay_s(failures))
         await asyncio.to_thread(opening.finish)
 
-    async def _from(self, custodian: RpcClient, opening: ResumedOpening, part: PartFile) -> None:
+    async def _from(self, custodian: RpcClient, opening: ResumableDecryptor, part: PartFile) -> None:
         def keep(piece: bytes) -> None:
             part.add(opening.take(piece))
 

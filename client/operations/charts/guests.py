@@ -126,7 +126,7 @@ async def invite(
     )
     patient = await session.identity_of(session.identity)
     letter = share_link.seal(own, shared, patient.encryption_key)
-    door = share_link.door_of(own.secret).public
+    door = share_link.link_key_of(own.secret).public
     digest = guests.guest_digest(
         chain_id=session.chain_id,
         patient=session.identity,
@@ -214,7 +214,7 @@ async def open_link(
             `private_data.fetch`.
     """
     secret = share_link.secret_in(link)
-    door, answer = share_link.door_of(secret), share_link.answer_of(secret, passcode)
+    door, answer = share_link.link_key_of(secret), share_link.answer_of(secret, passcode)
     place = guests.door_id(door.public)
     known = await session.state(guests.GUESTS, place)
     if known is None:

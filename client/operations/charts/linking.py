@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from consilium.client.certified_state import CertifiedState
 from consilium.client.linking import accounts, document
 from consilium.client.linking.accounts import as_patient as as_patient, links_of as links_of
-from consilium.client.linking.document import Link, Linked as Linked, Sealed
+from consilium.client.linking.document import Link, LinkedAccount as LinkedAccount, VerifiedLink
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.consent import linked_denials
 from consilium.client.operations.consent.linked_denials import KeptUp
@@ -73,7 +73,7 @@ async def propose(session: Session, one: bytes, other: bytes, reason: str = "") 
     for account in (one, other):
         if (await session.identity_of(account)).kind != identity.PATIENT:
             raise Refused("records.not_a_patient", account.hex())
-    return document.draw_up(session.chain_id, (one, other), await session.tip_ms(), reason)
+    return document.create_link(session.chain_id, (one, other), await session.tip_ms(), reason)
 
 
 async def sign(session: Session, drawn: Link, held: Sequence[Held]) -> Link:
@@ -132,11 +132,11 @@ async def enter(
     ]
 
 
-async def found(session: Session, opened: Iterable[Opened]) -> list[Sealed]:
+async def found(session: Session, opened: Iterable[Opened]) -> list[VerifiedLink]:
     """Return the verified link documents among decrypted records, one per linked account."""
     sealed = {}
     for one in opened:
-        known = await document.sealed_in(session, one.record, one.header.fields, one.payload)
+        known = await document.verified_link_in(session, one.record, one.header.fields, one.payload)
         if known is not None:
             sealed[known.other] = known
     return list(sealed.values())

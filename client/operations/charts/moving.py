@@ -32,9 +32,9 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
+from consilium.client.wallet.derived_ids import own_id
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
-from consilium.client.wallet.own_ids import own_id
-from consilium.contracts.erasure import forgetting, retention
+from consilium.contracts.erasure import erasure_types, retention
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.records import records
@@ -65,7 +65,7 @@ class Moved:
     old: bytes
     record: bytes
     patient: bytes
-    erasure: forgetting.ErasureVerdict
+    erasure: erasure_types.ErasureVerdict
     read_by: tuple[ReadBy, ...]
 
     @property
@@ -287,24 +287,24 @@ async def open_own(session: Session, identifier: bytes, record: records.Record) 
     return Opened(identifier, opened.payload, opened.header)
 
 
-async def _erase(session: Session, old: _Old, wallet: Wallet | None) -> forgetting.ErasureVerdict:
+async def _erase(session: Session, old: _Old, wallet: Wallet | None) -> erasure_types.ErasureVerdict:
     """Request the old record's erasure or carry out a pending one, as the patient if possible and otherwise as the
     author.
     """
     who = session if wallet is None else as_patient(session, wallet)
     identifier = own_id(who.wallet, "erasure of a moved record", old.identifier)
-    known = await session.state(forgetting.ERASURES, identifier)
+    known = await session.state(erasure_types.ERASURES, identifier)
     if known is None and not old.is_erased:
         verdict, _ = await erasing.request(
             who, BASIS, patient=old.patient, record_ids=[old.identifier], identifier=identifier
         )
         return verdict
     if known is None:  # the other party (patient or author) already erased it
-        return forgetting.ErasureVerdict(identifier, "carried-out", 0, [], [])
+        return erasure_types.ErasureVerdict(identifier, "carried-out", 0, [], [])
     if known.outcome == "pending" and await session.tip_ms() >= known.due_ms:
         verdict, _ = await erasing.carry_out(who, identifier)
         return verdict
-    return forgetting.ErasureVerdict(identifier, known.outcome, known.due_ms, known.kept, known.holders)
+    return erasure_types.ErasureVerdict(identifier, known.outcome, known.due_ms, known.kept, known.holders)
 
 
 def _mark(opened: Opened) -> bytes:

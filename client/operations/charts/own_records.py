@@ -21,8 +21,8 @@ from consilium.client.rpc import readings as rpc
 from consilium.client.rpc.local_access_log import (
     COMMITTED_WITHIN_MS,
     RECORDS_MAX,
+    LocalAccessRequest,
     OwnReading,
-    OwnRequest,
     ProvedReading,
     look_digest,
 )
@@ -154,7 +154,7 @@ async def _read(
     session: Session, purpose: str, patient: bytes, employer: bytes, part: list[bytes]
 ) -> list[Opened | Withheld]:
     ephemeral, signing = boxes.new_box_key(), session.wallet.signing
-    asked = OwnRequest(
+    asked = LocalAccessRequest(
         patient=patient,
         reader=session.identity,
         reader_key=signing.public,

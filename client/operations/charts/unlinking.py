@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.linking.accounts import as_patient, halves_of
-from consilium.client.linking.document import Linked
+from consilium.client.linking.document import LinkedAccount
 from consilium.client.operations.charts import charts, moving
 from consilium.client.operations.consent import linked_denials
 from consilium.client.operations.network.history import (
@@ -142,7 +142,7 @@ def _held(wallet: Wallet, other: Wallet | bytes) -> list[Wallet]:
 
 async def _links_between(
     session: Session, held: Sequence[Wallet], other: bytes, custodians: Sequence[RpcClient]
-) -> dict[bytes, list[Linked]]:
+) -> dict[bytes, list[LinkedAccount]]:
     """Return the link halves that remain in the available accounts. After a crash, only one may remain."""
     both = {held[0].identity, other}
     found = {
@@ -156,7 +156,9 @@ async def _links_between(
     return found
 
 
-async def _meanwhile(session: Session, held: Sequence[Wallet], halves: Sequence[Linked]) -> list[Meanwhile]:
+async def _meanwhile(
+    session: Session, held: Sequence[Wallet], halves: Sequence[LinkedAccount]
+) -> list[Meanwhile]:
     """Collect each account's reads and new records, excluding records created by linking or by this institution's
     moves.
     """

@@ -11,7 +11,7 @@ import msgspec
 from consilium.client.crypto.obligations import seal_conditions
 from consilium.client.crypto.sharing import CUSTODIANS_MAX
 from consilium.client.custody import institutions
-from consilium.client.custody.fanout import hand_over
+from consilium.client.custody.fanout import send_to_all
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id
@@ -161,7 +161,7 @@ async def _deliver_conditions(
         served.update((await institutions.probe(vaults)).clients)
         clients = await institutions.discover(session.rpc)
         to = {one: clients[one] for one in custodians if one in clients and one not in served}
-        await hand_over(to, send, lambda _: True, can_spare=lambda _: True)
+        await send_to_all(to, send, lambda _: True, can_spare=lambda _: True)
     return [one for one in custodians if one not in served]
 
 

@@ -15,14 +15,14 @@ from typing import Final
 from consilium.client.certified_state import CertifiedState
 from consilium.client.linking import denials
 from consilium.client.linking.accounts import links_of
-from consilium.client.linking.denials import Box
-from consilium.client.linking.document import Linked
+from consilium.client.linking.denials import AccessRegion
+from consilium.client.linking.document import LinkedAccount
 from consilium.client.operations.network.history import events_of, in_parts
 from consilium.client.operations.records import records as recording
 from consilium.client.session import Session, slices
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
-from consilium.client.wallet.own_ids import shared_id
+from consilium.client.wallet.derived_ids import shared_id
 from consilium.contracts.access import consent, delegation, treatment
 from consilium.contracts.access.consent import EVERYBODY, Consent, Provision
 from consilium.contracts.kernel import settings
@@ -53,7 +53,7 @@ class KeptUp:
 
 
 async def keep_up(
-    session: Session, other: bytes, other_wallet: Wallet | None = None, *, linked: Linked | None = None
+    session: Session, other: bytes, other_wallet: Wallet | None = None, *, linked: LinkedAccount | None = None
 ) -> KeptUp:
     """Copy a linked account's denials to the session's account. Call it whenever either account's consents change.
 
@@ -85,11 +85,11 @@ async def keep_up(
     openings = await _openings(session, account, own.values(), linked.since_ms)
     every, places = await _places_here(session, other, other_wallet)
     touches = await _touching(session, [*own.values(), *there.values()], openings)
-    boxes: list[Box] = []
+    boxes: list[AccessRegion] = []
     for value in there.values():
         denied = denials.denied(value, places, touches)
         if value.granted_ms <= linked.since_ms:
-            denied = [left for box in denied for left in denials.left_of(box, openings, touches)]
+            denied = [left for box in denied for left in denials.subtract_regions(box, openings, touches)]
         boxes += denied
     wanted = denials.provisions(boxes, every, now_ms)
     return await _put_right(session, other, mine, here, wanted, now_ms, _conditional(there.values()))
@@ -194,7 +194,9 @@ def _standing(state: StateReader, identifier: bytes) -> Consent | None:
     return value if consent.opens(state, value) else consent.without_permits(value)
 
 
-async def _openings(session: Session, account: bytes, own: Iterable[Consent], since_ms: int) -> list[Box]:
+async def _openings(
+    session: Session, account: bytes, own: Iterable[Consent], since_ms: int
+) -> list[AccessRegion]:
     """Return the access that the account allowed when it was linked and still allows, by consent, policy or
     guardianship.
     """
@@ -222,21 +224,21 @@ async def _openings(session: Session, account: bytes, own: Iterable[Consent], si
 
 def _treating(
     state: StateReader, account: bytes, institution: bytes, general: bytes, since_ms: int
-) -> list[Box]:
+) -> list[AccessRegion]:
     if preferences.preferences_of(state, account).opt_out:
         return []
     purposes = denials.covered(settings.current(state).policy_purposes)
     return [
-        Box(institution, purposes, frozenset((general,)), one.begun_ms, one.not_after)
+        AccessRegion(institution, purposes, frozenset((general,)), one.begun_ms, one.not_after)
         for _, one in treatment.relationships_between(state, account, institution)
         if one.ended_ms is None and one.begun_ms <= since_ms
     ]
 
 
-def _guarding(state: StateReader, account: bytes, general: bytes, now_ms: int) -> list[Box]:
+def _guarding(state: StateReader, account: bytes, general: bytes, now_ms: int) -> list[AccessRegion]:
     known = representation.account_of(state, account)
     return [
-        Box(one.identity, denials.covered(("PATRQT",)), frozenset((general,)), 0, one.not_after)
+        AccessRegion(one.identity, denials.covered(("PATRQT",)), frozenset((general,)), 0, one.not_after)
         for one in representation.current(known, representation.GUARDIAN, now_ms)
     ]
 
@@ -274,7 +276,9 @@ async def _class_map(session: Session, wallet: Wallet) -> ClassMap | None:
         return None
 
 
-async def _touching(session: Session, values: Sequence[Consent], openings: Sequence[Box]) -> denials.Touches:
+async def _touching(
+    session: Session, values: Sequence[Consent], openings: Sequence[AccessRegion]
+) -> denials.Touches:
     """Build a predicate for whether two actor ids overlap.
 
     An institution overlaps its staff, and a team overlaps everyone.

@@ -15,7 +15,7 @@ from consilium.client.operations.records.records import class_map_from, current_
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import KeptCompartment, Wallet
-from consilium.client.wallet.classes import hidden_anew
+from consilium.client.wallet.classes import recommit_classes
 from consilium.contracts.people import representation
 from consilium.contracts.records import (
     records,
@@ -152,7 +152,7 @@ async def _hidden_anew(session: Session, fresh: Wallet) -> list[bytes]:
         if refusal.code not in ("records.class_map_wrong", "records.unknown_compartment"):
             raise
         return []
-    return hidden_anew(session.chain_id, fresh, known)
+    return recommit_classes(session.chain_id, fresh, known)
 
 
 async def new_key_proof(session: Session, patient: bytes, fresh: Wallet) -> bytes:

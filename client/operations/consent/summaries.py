@@ -16,10 +16,10 @@ from typing import Final, TypeVar
 from consilium.client.crypto import records, sharing
 from consilium.client.crypto.envelope import Context, HeaderFields, parse_anchored
 from consilium.client.crypto.release import Partial, make_partial
-from consilium.client.crypto.sharing import CompartmentKey, make_compartment, seal_parcels
+from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.rpc.emergency import (
-    Signed,
+    SummarySignature,
     deposit_summary,
     open_summary,
 )
@@ -91,7 +91,7 @@ async def make_key(
     secret = make_compartment(PERSONS, len(holders))
     recipients = tuple([(await session.identity_of(one)).encryption_key for one in holders])
     public = CompartmentKey(session.chain_id, key, 0, secret.commitments)
-    parcels = seal_parcels(secret, public, recipients)
+    parcels = encrypt_key_shares(secret, public, recipients)
     body = summaries.SetSummaryKey(key, list(secret.commitments), list(holders))
     by_holder = dict(zip(holders, parcels, strict=True))
     await asyncio.to_thread(keep, key, by_holder)
@@ -181,7 +181,9 @@ async def open_offline(
         opened_ms=now_ms,
     )
     signed = [
-        Signed(one.identity, one.credential, one.wallet.signing.public, one.wallet.signing.sign(digest))
+        SummarySignature(
+            one.identity, one.credential, one.wallet.signing.public, one.wallet.signing.sign(digest)
+        )
         for one in persons
     ]
     found = await open_summary(node, patient, reason, now_ms, signed)
@@ -203,7 +205,7 @@ def _open(
     partials: list[Partial] = []
     for one in persons:
         index = known.holders.index(one.identity) + 1
-        share = sharing.open_parcel(one.parcel, one.wallet.encryption, key, index)
+        share = sharing.decrypt_key_share(one.parcel, one.wallet.encryption, key, index)
         partials.append(make_partial(share, head, context))
     return records.open_with_partials(envelope, context, key, partials).payload
 

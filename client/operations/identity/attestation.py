@@ -21,7 +21,7 @@ from consilium.client.rpc.values import (
 )
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.contracts import registry, words
+from consilium.contracts import descriptions, registry
 from consilium.contracts.people.attestation import (
     Attestation,
     attestation_digest,
@@ -114,7 +114,7 @@ async def submit_draft(session: Session, draft: Draft) -> Committed:
 
 def describe_draft(draft: Draft) -> list[str]:
     """Describe a draft's effect in readable lines. Raises Refused `attestation.wrong_draft` or `codec.*`."""
-    return words.describe_operation(registry.operation(draft.operation, _body(draft)))
+    return descriptions.describe_operation(registry.operation(draft.operation, _body(draft)))
 
 
 def draft_to_json(draft: Draft) -> bytes:

@@ -20,8 +20,8 @@ import msgspec
 
 from consilium.client.operations.identity.carried import Carried
 from consilium.client.rpc import Committed, RpcClient, values as rpc
-from consilium.client.rpc.answers import committed_of
 from consilium.client.rpc.institutions import ask_institution
+from consilium.client.rpc.results import committed_of
 from consilium.client.rpc.values import Hex32
 from consilium.contracts.people import identity
 from consilium.ledger import codec

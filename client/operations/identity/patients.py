@@ -20,7 +20,7 @@ from consilium.client.crypto import boxes, tag_keys, tagging
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.tag_keys import Deal, TagKey
 from consilium.client.custody import institutions
-from consilium.client.custody.quorum_request import Gathering
+from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.client.rpc import RpcClient, patients as rpc
 from consilium.client.session import Session
 from consilium.client.wallet import cards
@@ -167,7 +167,7 @@ async def tag(
     parts: dict[bytes, Partial] = {}
     faults: list[Fault] = []
     counted_on: set[bytes] = set()
-    async with Gathering[bytes, Partial]() as asking:
+    async with ConcurrentRequests[bytes, Partial]() as asking:
         while len(parts) < key.threshold:
             for one in list(left):  # an institution may have several nodes but contributes one part
                 if len(parts) + len(counted_on) < key.threshold and one.institution not in {
@@ -294,7 +294,7 @@ def card(
 async def leave_card(session: Session, text: str) -> str:
     """Deposit a card on the session's node and return the one-time key that retrieves it."""
     key = cards.new_one_time_key()
-    await rpc.leave_card(session.rpc, cards.place_of(key), text)
+    await rpc.leave_card(session.rpc, cards.one_time_key_hash(key), text)
     return key
 
 
@@ -327,7 +327,7 @@ async def read_card(session: Session, text: str) -> Shown:
 
 async def take_card(session: Session, one_time_key: str, members: Sequence[Member]) -> Shown:
     """Retrieve and read the card behind a one-time key. Raises Refused `patients.unknown_card`, and as `read_card`."""
-    place = cards.place_of(one_time_key)
+    place = cards.one_time_key_hash(one_time_key)
 
     async def take(member: Member) -> str | None:
         return await rpc.take_card(member.rpc, _asker(session), member.institution, place, session.clock_ms)
@@ -360,7 +360,7 @@ async def _all(
     Errors and timeouts are returned as results.
     """
     answers: dict[int, _T | Refused] = {}
-    async with Gathering[int, _T]() as asking:
+    async with ConcurrentRequests[int, _T]() as asking:
         for place, member in enumerate(members):
             asking.ask(place, ask(member))
         while asking.waiting:
@@ -391,7 +391,7 @@ async def _part(session: Session, member: Member, key: TagKey, point: bytes) -> 
     asker = _asker(session)
     part = await rpc.part(member.rpc, asker, member.institution, key.digest(), point, session.clock_ms)
     index = key.members.index(member.institution) + 1
-    if part.index != index or not tagging.part_is_sound(part, key, point):
+    if part.index != index or not tagging.part_is_valid(part, key, point):
         raise Refused("patients.bad_part", member.institution.hex())
     return part
 

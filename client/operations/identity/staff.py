@@ -15,7 +15,7 @@ from typing import Final
 
 from consilium.client.operations.network.history import in_parts
 from consilium.client.rpc.staff import staff_names
-from consilium.client.rpc.staff_names import PRACTITIONERS_MAX, Question, names_digest
+from consilium.client.rpc.staff_names import PRACTITIONERS_MAX, StaffNamesRequest, names_digest
 from consilium.client.session import Session
 from consilium.contracts.people import identity
 from consilium.ledger.crypto import verify
@@ -69,7 +69,7 @@ async def _asked(
     session: Session, institution: bytes, people: list[bytes], patients: tuple[bytes, ...]
 ) -> dict[bytes, Called]:
     signing = session.wallet.signing
-    question = Question(session.identity, signing.public, patients, tuple(people), session.clock_ms)
+    question = StaffNamesRequest(session.identity, signing.public, patients, tuple(people), session.clock_ms)
     digest = question.digest(session.chain_id, institution)
     question = replace(question, signature=signing.sign(digest))
     employer = await session.identity_of(institution)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
-from consilium.client.certified_state import CertifiedState, Source
+from consilium.client.certified_state import CertifiedState, StateSource
 from consilium.client.operations.network.history import in_parts
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, slices
@@ -82,7 +82,9 @@ async def withdraw(session: Session, digest: bytes) -> Committed:
     return await session.act("documents.withdraw", Withdraw(digest))
 
 
-async def find(source: Source, publisher: bytes | None = None, name: str | None = None) -> list[Published]:
+async def find(
+    source: StateSource, publisher: bytes | None = None, name: str | None = None
+) -> list[Published]:
     """List the newest version of each document, including withdrawn ones, optionally filtered by publisher and name.
 
     `source` is an `RpcClient`. `about.replaces` identifies the previous version.
@@ -130,7 +132,7 @@ async def adopt(session: Session, name: str, digest: bytes | None) -> Counted:
     return codec.decode(done.leaf.results[0], Counted, RESULT_BYTES_MAX)
 
 
-async def adopted(source: Source) -> list[Adopted]:
+async def adopted(source: StateSource) -> list[Adopted]:
     """Return the documents that the network has adopted, sorted by name."""
     return await CertifiedState(source).judge(adoption.in_force)
 

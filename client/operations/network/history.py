@@ -21,7 +21,7 @@ from consilium.contracts.access import (
     consent,
     delegation,
 )
-from consilium.contracts.erasure import forgetting
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.kernel.operation import EventKind
 from consilium.contracts.records import (
     records,
@@ -201,10 +201,10 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
     lines: list[RecordLine] = []
     of_patient: dict[bytes, list[bytes]] = {}
     complete: set[tuple[bytes, bytes]] = set()
-    carried_out: list[forgetting.Erased] = []
+    carried_out: list[erasure_types.Erased] = []
     reasons: dict[tuple[bytes, bytes], writing.Written] = {}
     later: dict[bytes, bytes] = {}
-    kinds = (records.ANCHORED.name, records.COMPLETED.name, forgetting.CARRIED.name, *_OF_REASONS)
+    kinds = (records.ANCHORED.name, records.COMPLETED.name, erasure_types.CARRIED.name, *_OF_REASONS)
     async for item in events_of(rpc, (*kinds, corrections.CORRECTED.name), subject):
         event = item.event
         if event.kind == corrections.CORRECTED.name:
@@ -214,8 +214,8 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
         if event.kind in _OF_REASONS:
             _note_reason(event, reasons)
             continue
-        if event.kind == forgetting.CARRIED.name:
-            carried_out.append(codec.decode(event.data, forgetting.Erased, EVENT_BYTES_MAX))
+        if event.kind == erasure_types.CARRIED.name:
+            carried_out.append(codec.decode(event.data, erasure_types.Erased, EVENT_BYTES_MAX))
             continue
         patient, author = event.subjects[:2]
         if event.kind == records.COMPLETED.name:
@@ -257,7 +257,7 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
         )
         for line in lines
     ]
-    return sorted(found, key=lambda line: writing.apart(line.written))
+    return sorted(found, key=lambda line: writing.confirmation_rank(line.written))
 
 
 def _note_reason(event: Event, reasons: dict[tuple[bytes, bytes], writing.Written]) -> None:
@@ -277,10 +277,10 @@ def _note_reason(event: Event, reasons: dict[tuple[bytes, bytes], writing.Writte
         reasons[decided.author, decided.bundle] = changed
 
 
-async def _erasures(rpc: RpcClient, patient: bytes) -> list[forgetting.Erased]:
+async def _erasures(rpc: RpcClient, patient: bytes) -> list[erasure_types.Erased]:
     """Return a patient's completed erasures, oldest first."""
-    found = events_of(rpc, (forgetting.CARRIED.name,), patient)
-    return [codec.decode(item.event.data, forgetting.Erased, EVENT_BYTES_MAX) async for item in found]
+    found = events_of(rpc, (erasure_types.CARRIED.name,), patient)
+    return [codec.decode(item.event.data, erasure_types.Erased, EVENT_BYTES_MAX) async for item in found]
 
 
 class _Fate(NamedTuple):
@@ -289,7 +289,7 @@ class _Fate(NamedTuple):
 
 
 async def _fates(
-    rpc: RpcClient, patient: bytes, told: Sequence[forgetting.Erased], named: Sequence[bytes]
+    rpc: RpcClient, patient: bytes, told: Sequence[erasure_types.Erased], named: Sequence[bytes]
 ) -> dict[bytes, _Fate]:
     """Determine which of a patient's records these erasures removed or a legal hold retained.
 

@@ -73,7 +73,7 @@ async def newest(session: Session, named: Sequence[bytes]) -> list[bytes]:
 
 def newest_lines(lines: Sequence[RecordLine], shown: Sequence[RecordLine]) -> list[RecordLine]:
     """Return the entries of `shown` that no other shown record supersedes."""
-    parts = {line.record: writing.apart(line.written) for line in shown}
+    parts = {line.record: writing.confirmation_rank(line.written) for line in shown}
     standing = newest_of(parts, {line.record: line.later for line in lines})
     return [line for line in shown if line.record in standing]
 
@@ -81,7 +81,8 @@ def newest_lines(lines: Sequence[RecordLine], shown: Sequence[RecordLine]) -> li
 def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -> set[bytes]:
     """Return the records of `shown` that no other shown record supersedes.
 
-    `later` maps a record to its correction, and `shown` maps it to its confirmation rank (`writing.apart`). An
+    `later` maps a record to its correction, and `shown` maps it to its confirmation rank
+    (`writing.confirmation_rank`). An
     unconfirmed record never supersedes a confirmed one.
     """
 
@@ -108,7 +109,7 @@ def _apart(state: StateReader, record: bytes) -> int:
     known = records.visible_record(state, record)
     if known is None:
         return HIDDEN_APART
-    return writing.apart(writing.WRITTEN.get(state, known.author, known.bundle))
+    return writing.confirmation_rank(writing.WRITTEN.get(state, known.author, known.bundle))
 
 
 def _operations(new: bytes, old: bytes, readers: Sequence[ReadBy]) -> list[Operation]:

@@ -15,10 +15,7 @@ from consilium.client.operations.records.erasure_certificate import (
 )
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
-from consilium.contracts.erasure import (
-    forgetting,
-    retention,
-)
+from consilium.contracts.erasure import erasure_types, retention
 from consilium.contracts.people import identity
 from consilium.contracts.records import (
     records,
@@ -29,7 +26,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
 
-ERASURE_KINDS: Final = (forgetting.REQUESTED.name, forgetting.CARRIED.name, forgetting.ATTESTED.name)
+ERASURE_KINDS: Final = (erasure_types.REQUESTED.name, erasure_types.CARRIED.name, erasure_types.ATTESTED.name)
 
 CERTIFIED_S: Final = 10.0
 """The time to wait for the next block header, which certifies the previous block."""
@@ -37,14 +34,14 @@ CERTIFIED_S: Final = 10.0
 
 async def request(
     session: Session,
-    basis: forgetting.ErasureBasis,
+    basis: erasure_types.ErasureBasis,
     *,
     patient: bytes | None = None,
     record_ids: Sequence[bytes] | None = None,
     compartment: bytes | None = None,
     epoch: int | None = None,
     identifier: bytes | None = None,
-) -> tuple[forgetting.ErasureVerdict, Committed]:
+) -> tuple[erasure_types.ErasureVerdict, Committed]:
     """Request the erasure of records, of a compartment, or (if neither is given) of the whole patient.
 
     Args:
@@ -64,13 +61,13 @@ async def request(
         Refused: `records.unknown_compartment`, and as `Session.submit`.
     """
     way = "erase them in several requests, or erase their compartment"
-    require_at_most(record_ids, forgetting.RECORDS_PER_ERASURE_MAX, "records", way)
+    require_at_most(record_ids, erasure_types.RECORDS_PER_ERASURE_MAX, "records", way)
     if compartment is not None and epoch is None:
         known = await session.state(records.COMPARTMENTS, compartment)
         if known is None:
             raise Refused("records.unknown_compartment", compartment.hex())
         epoch = known.epoch
-    body = forgetting.RequestErasure(
+    body = erasure_types.RequestErasure(
         erasure=identifier or new_id(),
         patient=patient or session.identity,
         records=None if record_ids is None else list(record_ids),
@@ -83,12 +80,12 @@ async def request(
 
 async def contest(session: Session, erasure: bytes) -> Committed:
     """Contest an erasure that an author requested, so that nothing is erased."""
-    return await session.submit([operation("erasure.contest", forgetting.ContestErasure(erasure))])
+    return await session.submit([operation("erasure.contest", erasure_types.ContestErasure(erasure))])
 
 
-async def carry_out(session: Session, erasure: bytes) -> tuple[forgetting.ErasureVerdict, Committed]:
+async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.ErasureVerdict, Committed]:
     """Carry out the institution's own erasure request after its contest period has passed uncontested."""
-    body = forgetting.CarryOutErasure(erasure)
+    body = erasure_types.CarryOutErasure(erasure)
     return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
 
 
@@ -136,19 +133,19 @@ async def lift(session: Session, held: bytes) -> Committed:
     return await session.submit([operation("retention.lift", retention.LiftHold(held))])
 
 
-async def status(session: Session, erasure: bytes) -> forgetting.Erasure:
+async def status(session: Session, erasure: bytes) -> erasure_types.Erasure:
     """Return an erasure from certified state. Raises Refused `erasure.unknown`."""
-    known = await session.state(forgetting.ERASURES, erasure)
+    known = await session.state(erasure_types.ERASURES, erasure)
     if known is None:
         raise Refused("erasure.unknown", erasure.hex())
     return known
 
 
-async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, forgetting.Erasure]]:
+async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, erasure_types.Erasure]]:
     """Return a patient's erasure requests with their ids, oldest first."""
     found = []
-    async for item in events_of(session.rpc, (forgetting.REQUESTED.name,), patient):
-        told = codec.decode(item.event.data, forgetting.ErasureAsked, RESULT_BYTES_MAX)
+    async for item in events_of(session.rpc, (erasure_types.REQUESTED.name,), patient):
+        told = codec.decode(item.event.data, erasure_types.ErasureAsked, RESULT_BYTES_MAX)
         found.append((told.erasure, await status(session, told.erasure)))
     return found
 
@@ -175,9 +172,9 @@ async def certificate(session: Session, erasure: bytes) -> bytes:
     attestations: list[bytes] = []
     async for item in events_of(session.rpc, ERASURE_KINDS, erasure):
         receipt = await _receipt(session, item.event.transaction)
-        if item.event.kind == forgetting.ATTESTED.name:
+        if item.event.kind == erasure_types.ATTESTED.name:
             attestations.append(receipt)
-        elif item.event.kind == forgetting.REQUESTED.name:
+        elif item.event.kind == erasure_types.REQUESTED.name:
             order = receipt
         elif known.due_ms > known.requested_ms:
             carried_out = receipt
@@ -197,7 +194,7 @@ async def certificate(session: Session, erasure: bytes) -> bytes:
     )
 
 
-async def _places(session: Session, known: forgetting.Erasure) -> dict[bytes, int | None]:
+async def _places(session: Session, known: erasure_types.Erasure) -> dict[bytes, int | None]:
     """Map each compartment that an erasure affects to the last epoch whose key it destroys, or None if it destroys no
     key.
     """
@@ -214,7 +211,7 @@ async def _places(session: Session, known: forgetting.Erasure) -> dict[bytes, in
     return places
 
 
-async def _epochs(session: Session, known: forgetting.Erasure) -> list[bytes]:
+async def _epochs(session: Session, known: erasure_types.Erasure) -> list[bytes]:
     """Return the state keys of the epochs whose key shares the erasure destroys."""
     if known.carried_out_ms is None:
         return []
@@ -226,7 +223,7 @@ async def _epochs(session: Session, known: forgetting.Erasure) -> list[bytes]:
     ]
 
 
-async def _recipients(session: Session, known: forgetting.Erasure) -> list[Recipient]:
+async def _recipients(session: Session, known: erasure_types.Erasure) -> list[Recipient]:
     """Return the readers that were allowed access to the affected compartments before the erasure."""
     places = await _places(session, known)
     until_ms = known.carried_out_ms or known.requested_ms
@@ -238,6 +235,6 @@ async def _recipients(session: Session, known: forgetting.Erasure) -> list[Recip
     return recipients_of(lines)
 
 
-def _verdict(committed: Committed) -> tuple[forgetting.ErasureVerdict, Committed]:
+def _verdict(committed: Committed) -> tuple[erasure_types.ErasureVerdict, Committed]:
     raw = committed.leaf.results[0]
-    return codec.decode(raw, forgetting.ErasureVerdict, RESULT_BYTES_MAX), committed
+    return codec.decode(raw, erasure_types.ErasureVerdict, RESULT_BYTES_MAX), committed

@@ -17,7 +17,7 @@ from typing import Annotated, Final, TypeVar
 
 import msgspec
 
-from consilium.contracts.erasure.forgetting import (
+from consilium.contracts.erasure.erasure_types import (
     HOLDERS_MAX,
     AttestErasure,
     CarryOutErasure,

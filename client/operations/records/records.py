@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 
 from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.crypto.records import AuthorKeys, SealedRecord, seal
-from consilium.client.crypto.sharing import CompartmentKey, make_compartment, seal_parcels
-from consilium.client.custody.fanout import Vaults, deposit, hand_over
+from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
+from consilium.client.custody.fanout import Vaults, deposit, send_to_all
 from consilium.client.documents import part2_notice
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id, slices
@@ -248,7 +248,7 @@ async def deliver_shares(
             if one not in keys:  # most compartments have the same custodians
                 keys[one] = (await session.identity_of(one)).encryption_key
         key = CompartmentKey(session.chain_id, identifier, number, secret.commitments)
-        sealed = seal_parcels(secret, key, tuple(keys[one] for one in epoch.custodians))
+        sealed = encrypt_key_shares(secret, key, tuple(keys[one] for one in epoch.custodians))
         epochs.append(epoch)
         for custodian, parcel in zip(epoch.custodians, sealed, strict=True):
             if custodian in to:
@@ -260,7 +260,7 @@ async def deliver_shares(
     def is_enough(served: Collection[bytes]) -> bool:
         return all(sum(one in served for one in epoch.custodians) >= epoch.threshold for epoch in epochs)
 
-    return await hand_over({one: to[one] for one in parcels}, hand, is_enough)
+    return await send_to_all({one: to[one] for one in parcels}, hand, is_enough)
 
 
 async def deliver_begun(

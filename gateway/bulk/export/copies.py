@@ -14,9 +14,9 @@ from consilium.client.session import Session
 from consilium.contracts.access import access
 from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.kernel.purposes import covers
-from consilium.gateway.charts.assembly import nameless
+from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 
 COPY_MS: Final = 30 * 24 * 60 * 60 * 1000
 READ_ONLY: Final = ("ETREAT", "HMARKT")
@@ -26,7 +26,7 @@ BY_CONSENT: Final = "consent"
 
 
 @dataclass(frozen=True, slots=True)
-class Copy:
+class ExportableEntry:
     """An exportable entry and the time when it became available. `delete_by_ms` is None for the institution's own."""
 
     entry: Entry
@@ -41,29 +41,31 @@ class _Consented(NamedTuple):
     until_ms: int
 
 
-class Copies:
+class ExportPolicy:
     """Selects the entries that one requester may export, caching its ledger lookups."""
 
-    def __init__(self, asker: Asker, now_ms: int) -> None:
+    def __init__(self, asker: FhirRequester, now_ms: int) -> None:
         self._session: Session = asker.session
         self._copies_others = not any(covers(one, asker.purpose) for one in READ_ONLY)
         self._now_ms = now_ms
         self._decisions: dict[tuple[bytes, int], dict[bytes, _Consented]] = {}
 
-    async def of(self, chart: OpenChart) -> list[Copy]:
+    async def of(self, chart: OpenChart) -> list[ExportableEntry]:
         """Return a chart's exportable entries with its Patient, or an empty list if no record is exportable."""
         found = []
         for entry in chart:
             if entry.decision is None:
-                found.append(Copy(entry, entry.recorded_ms))
+                found.append(ExportableEntry(entry, entry.recorded_ms))
             elif self._copies_others:
                 known = (await self._consented(entry.decision)).get(entry.record)
                 if known is not None:
-                    found.append(Copy(entry, max(entry.recorded_ms, known.granted_ms), known.until_ms))
+                    found.append(
+                        ExportableEntry(entry, max(entry.recorded_ms, known.granted_ms), known.until_ms)
+                    )
         if not any(one.entry.record for one in found):
             return []
         if not any((one.entry.type, one.entry.id) == ("Patient", chart.patient.hex()) for one in found):
-            found.insert(0, Copy(nameless(chart.patient), 0))
+            found.insert(0, ExportableEntry(placeholder_patient(chart.patient), 0))
         return found
 
     async def _consented(self, decision: tuple[bytes, int]) -> dict[bytes, _Consented]:

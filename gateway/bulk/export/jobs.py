@@ -22,12 +22,12 @@ from typing import Final
 
 import structlog
 
-from consilium.gateway.bulk.export.copies import Copies, Copy
+from consilium.gateway.bulk.export.copies import ExportableEntry, ExportPolicy
 from consilium.gateway.bulk.export.tables import Format
 from consilium.gateway.bulk.export.writing import Files
-from consilium.gateway.bulk.wards.together import OPENED_AT_ONCE, opened
+from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, opened
 from consilium.gateway.charts.chart import Charts, OpenChart
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 
 KEPT_MS: Final = 60 * 60 * 1000
@@ -42,7 +42,7 @@ _log = structlog.get_logger("gateway")
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class ExportRequest:
     """An export request. Empty `types` means all types. `request` is the kick-off URL."""
 
     request: str
@@ -57,8 +57,8 @@ class Export:
     """An export job. `done_ms` is None until it finishes, and `refusal` holds the error if it failed."""
 
     id: str
-    asker: Asker
-    order: Order
+    asker: FhirRequester
+    order: ExportRequest
     begun_ms: int
     files: Files
     asked: int = 0
@@ -99,7 +99,7 @@ class Exports:
         self._removing: set[asyncio.Task[None]] = set()
         shutil.rmtree(folder, ignore_errors=True)
 
-    def begin(self, asker: Asker, order: Order) -> Export:
+    def begin(self, asker: FhirRequester, order: ExportRequest) -> Export:
         """Start an export. Raises Refused `gateway.too_often` if EXPORTS_MAX is reached."""
         self.close_ended()
         if len(self._exports) >= EXPORTS_MAX:
@@ -113,7 +113,7 @@ class Exports:
         export.task.add_done_callback(partial(_ended, export=export))
         return export
 
-    def find(self, asker: Asker, identifier: str) -> Export:
+    def find(self, asker: FhirRequester, identifier: str) -> Export:
         """Return one of the requester's exports. Raises Refused `gateway.not_found`."""
         self.close_ended()
         found = self._exports.get(identifier)
@@ -208,7 +208,7 @@ class Exports:
             self._later(export.files.remove_hidden)
 
     async def _write(self, export: Export) -> None:
-        order, copies = export.order, Copies(export.asker, export.begun_ms)
+        order, copies = export.order, ExportPolicy(export.asker, export.begun_ms)
         async for some in opened(self._charts, export.asker, order.patients):
             for chart in some:  # Register the charts before any await, so that no revocation is missed.
                 _note_others(export, chart)
@@ -232,7 +232,7 @@ def _note_others(export: Export, chart: OpenChart) -> None:
         export.others_until_ms = min(chart.until_ms, export.others_until_ms or chart.until_ms)
 
 
-def _takes(export: Export, copy: Copy) -> bool:
+def _takes(export: Export, copy: ExportableEntry) -> bool:
     entry, order = copy.entry, export.order
     if export.others_ended and entry.decision is not None:
         return False

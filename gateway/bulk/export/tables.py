@@ -16,7 +16,7 @@ import msgspec
 
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.formats.fhir.values import parts, text
-from consilium.gateway.bulk.export.copies import Copy
+from consilium.gateway.bulk.export.copies import ExportableEntry
 from consilium.gateway.rest.bundles import raw
 from consilium.gateway.rest.responses import decode, encode
 from consilium.ingest.validation.periods import data_period
@@ -35,7 +35,7 @@ _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 class Table(Protocol):
     """A writer for one export file. Methods block on disk I/O."""
 
-    def add(self, copy: Copy, patient: bytes) -> int:
+    def add(self, copy: ExportableEntry, patient: bytes) -> int:
         """Append a resource and return its size in bytes."""
         ...
 
@@ -50,7 +50,7 @@ class Ndjson:
     def __init__(self, path: Path) -> None:
         self._file = _created(path)
 
-    def add(self, copy: Copy, patient: bytes) -> int:
+    def add(self, copy: ExportableEntry, patient: bytes) -> int:
         """Append a resource as one line."""
         return self._file.write(served(copy) + b"\n")
 
@@ -81,7 +81,7 @@ class Parquet:
         self._rows: list[dict[str, Any]] = []
         self._bytes = 0
 
-    def add(self, copy: Copy, patient: bytes) -> int:
+    def add(self, copy: ExportableEntry, patient: bytes) -> int:
         """Buffer a resource as one row."""
         body = served(copy)
         self._rows.append({**_columns(copy, patient), "resource": body.decode()})
@@ -131,7 +131,7 @@ def format_of(name: str | None) -> Format:
     return found
 
 
-def served(copy: Copy) -> bytes:
+def served(copy: ExportableEntry) -> bytes:
     """Return a resource's JSON with its deletion deadline added to `meta`."""
     body = bytes(raw(copy.entry))
     if copy.delete_by_ms is None:
@@ -143,7 +143,7 @@ def served(copy: Copy) -> bytes:
     return encode({**members, "meta": msgspec.Raw(encode(meta))})
 
 
-def _columns(copy: Copy, patient: bytes) -> dict[str, Any]:
+def _columns(copy: ExportableEntry, patient: bytes) -> dict[str, Any]:
     """Return the Parquet columns of a resource. Missing or unreadable values are null."""
     entry, resource = copy.entry, copy.entry.resource
     period = data_period(resource)

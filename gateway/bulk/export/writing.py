@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from consilium.gateway.bulk.export.copies import Copy
+from consilium.gateway.bulk.export.copies import ExportableEntry
 from consilium.gateway.bulk.export.tables import Format, Table
 from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors
@@ -60,9 +60,9 @@ class Files:
             raise Refused("gateway.not_found", "the export file does not exist or has expired")
         return self._folder / name
 
-    def add(self, copies: Iterable[Copy], patient: bytes) -> None:
+    def add(self, copies: Iterable[ExportableEntry], patient: bytes) -> None:
         """Append a chart's exportable entries."""
-        with self._lock, self._telling():
+        with self._lock, self._disk_errors():
             if self._removed:
                 return
             self._folder.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
@@ -71,7 +71,7 @@ class Files:
 
     def close(self) -> None:
         """Finish and close all files."""
-        with self._lock, self._telling():
+        with self._lock, self._disk_errors():
             self._close()
 
     def hide_others(self) -> bool:
@@ -86,14 +86,14 @@ class Files:
 
     def remove_hidden(self) -> None:
         """Delete the files that are no longer served."""
-        with self._lock, self._telling():
+        with self._lock, self._disk_errors():
             for path in self._folder.glob("*"):
                 if path.name not in self.shown:
                     path.unlink(missing_ok=True)
 
     def remove(self) -> None:
         """Delete all files. Later calls to `add` do nothing."""
-        with self._lock, self._telling():
+        with self._lock, self._disk_errors():
             self._removed = True
             self.shown.clear()
             # Errors such as a full disk do not matter, because the files are deleted next.
@@ -101,7 +101,7 @@ class Files:
                 self._close()
             shutil.rmtree(self._folder, ignore_errors=True)
 
-    def _add(self, copy: Copy, patient: bytes) -> None:
+    def _add(self, copy: ExportableEntry, patient: bytes) -> None:
         others = copy.entry.decision is not None
         name = ".".join((copy.entry.type, *([OTHERS] if others else []), self.format.suffix))
         if name not in self._tables:
@@ -122,7 +122,7 @@ class Files:
             table.close()
 
     @contextmanager
-    def _telling(self) -> Iterator[None]:
+    def _disk_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:

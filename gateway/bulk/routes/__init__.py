@@ -1,3 +1,3 @@
 """HTTP routes for the operations on whole charts."""
 
-from consilium.gateway.bulk.routes.parts import Parts as Parts
+from consilium.gateway.bulk.routes.dependencies import RouteDependencies as RouteDependencies

@@ -15,22 +15,22 @@ from typing import Any, Final
 import structlog
 from aiohttp import web
 
-from consilium.gateway.bulk.match.others import Answer, Members, find_others
-from consilium.gateway.bulk.match.own import find_own
-from consilium.gateway.bulk.match.typed import with_systems
-from consilium.gateway.bulk.routes.parts import Parts
-from consilium.gateway.charts.assembly import nameless
-from consilium.gateway.core.capability import Served
+from consilium.gateway.bulk.match.identifier_input import with_systems
+from consilium.gateway.bulk.match.local_match import find_own
+from consilium.gateway.bulk.match.network_match import Answer, Members, find_others
+from consilium.gateway.bulk.routes.dependencies import RouteDependencies
+from consilium.gateway.charts.assembly import placeholder_patient
+from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.bundles import bundle_entry, searchset
 from consilium.gateway.rest.outcomes import outcome_of
-from consilium.gateway.rest.parameters import given
-from consilium.gateway.rest.responses import answer
+from consilium.gateway.rest.parameters import read_parameters
+from consilium.gateway.rest.responses import fhir_response
 from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
 
-SERVED: Final = Served(
+SERVED: Final = DeclaredCapabilities(
     operations={"Patient": {"match": "http://hl7.org/fhir/OperationDefinition/Patient-match"}}
 )
 TRIES_MAX: Final = 120
@@ -41,13 +41,13 @@ GRADE: Final = "http://hl7.org/fhir/StructureDefinition/match-grade"
 _log = structlog.get_logger("gateway")
 
 
-def routes(parts: Parts, members: Members, tries_max: int = TRIES_MAX) -> list[web.RouteDef]:
+def routes(parts: RouteDependencies, members: Members, tries_max: int = TRIES_MAX) -> list[web.RouteDef]:
     """Return the rate-limited `$match` route."""
     limiter = RateLimiter(tries_max, TRIES_MS, clock_ms=parts.clock_ms)
 
     async def match(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "s", "Patient")
-        asked = await given(request, {"resource", "onlyCertainMatches", "count"})
+        asked = await read_parameters(request, {"resource", "onlyCertainMatches", "count"})
         asked.flag("onlyCertainMatches")  # Validate the flag only, because every match is certain.
         patient = asked.resources.get("resource")
         if patient is None or patient.get("resourceType") != "Patient":
@@ -65,7 +65,7 @@ def routes(parts: Parts, members: Members, tries_max: int = TRIES_MAX) -> list[w
         if asker.patient not in (None, found.patient):
             found = Answer()
         _log.info("gateway.matched", asker=asker.session.identity.hex(), found=found.patient is not None)
-        return await answer(request, _bundle(request, found))
+        return await fhir_response(request, _bundle(request, found))
 
     return [web.post(f"{ROOT}/Patient/$match", match)]
 
@@ -73,7 +73,7 @@ def routes(parts: Parts, members: Members, tries_max: int = TRIES_MAX) -> list[w
 def _bundle(request: web.Request, found: Answer) -> dict[str, Any]:
     entries: list[dict[str, Any]] = []
     if found.patient is not None:
-        entry = bundle_entry(nameless(found.patient), base_of(request))
+        entry = bundle_entry(placeholder_patient(found.patient), base_of(request))
         grade = [{"url": GRADE, "valueCode": "certain"}]
         entries.append({**entry, "search": {"extension": grade, "mode": "match", "score": 1}})
     notes = (

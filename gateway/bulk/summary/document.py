@@ -17,9 +17,9 @@ from uuid import UUID
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
 from consilium.formats.fhir.builders import coded
 from consilium.formats.fhir.values import references
-from consilium.gateway.bulk.summary.sections import Filled, fill
-from consilium.gateway.bulk.summary.words import what, when, who
-from consilium.gateway.charts.assembly import nameless
+from consilium.gateway.bulk.summary.narrative_text import what, when, who
+from consilium.gateway.bulk.summary.sections import PopulatedSection, fill
+from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core import partial_results
 from consilium.gateway.rest.bundles import raw
@@ -71,13 +71,13 @@ def summarize(
         "author": [{"type": "Device", "display": "Consilium, from the records that the reader may read"}],
         "title": "Patient summary",
         "section": [
-            _said("silence", "What may be missing", _SILENCE),
+            _text_section("silence", "What may be missing", _SILENCE),
             *(_section(one, chart, base, names) for one in sections if one.entries or one.section.required),
-            *([_apart(apart, chart, base, names)] if apart.entries else []),
+            *([_unconfirmed_section(apart, chart, base, names)] if apart.entries else []),
         ],
     }
     identifier = _uuid(chart.patient, made_ms, shown)
-    along = _along(chart, shown, may_read)
+    along = _with_referenced(chart, shown, may_read)
     entries = [
         {"fullUrl": identifier, "resource": {**composition, "id": identifier.removeprefix("urn:uuid:")}},
         {"fullUrl": about, "resource": patient},
@@ -103,10 +103,10 @@ def _patient(chart: OpenChart) -> dict[str, Any]:
     if found is None:
         told = [one for one in chart.of_types(["Patient"]) if one.confirmed]
         found = told[-1] if told else None
-    return dict((found or nameless(chart.patient)).resource)
+    return dict((found or placeholder_patient(chart.patient)).resource)
 
 
-def _section(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
+def _section(filled: PopulatedSection, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
     section = filled.section
     found = {"title": section.title, "code": coded(_LOINC, section.code, display=section.title)}
     if not filled.entries:
@@ -115,7 +115,9 @@ def _section(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[
     return {**found, **_listed(filled, chart, base, names)}
 
 
-def _apart(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
+def _unconfirmed_section(
+    filled: PopulatedSection, chart: OpenChart, base: str, names: Names
+) -> dict[str, Any]:
     return {
         "title": filled.section.title,
         "code": coded(SECTION_SYSTEM, filled.section.code, display=filled.section.title),
@@ -123,12 +125,14 @@ def _apart(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[st
     }
 
 
-def _said(code: str, title: str, text: str) -> dict[str, Any]:
+def _text_section(code: str, title: str, text: str) -> dict[str, Any]:
     narrative = _narrative("generated", f"<p>{_escaped(text)}</p>")
     return {"title": title, "code": coded(SECTION_SYSTEM, code, display=title), "text": narrative}
 
 
-def _listed(filled: Filled, chart: OpenChart, base: str, names: Names, before: str = "") -> dict[str, Any]:
+def _listed(
+    filled: PopulatedSection, chart: OpenChart, base: str, names: Names, before: str = ""
+) -> dict[str, Any]:
     lines = []
     for one in filled.entries:
         cells = (what(one, chart), when(one), who(one, chart, names))
@@ -142,7 +146,9 @@ def _listed(filled: Filled, chart: OpenChart, base: str, names: Names, before: s
     }
 
 
-def _along(chart: OpenChart, shown: Iterable[Entry], may_read: Callable[[str], bool]) -> list[Entry]:
+def _with_referenced(
+    chart: OpenChart, shown: Iterable[Entry], may_read: Callable[[str], bool]
+) -> list[Entry]:
     """Return the shown entries and the resources that they reference, without duplicates."""
     found = {(one.type, one.id): one for one in shown}
     waiting = list(found.values())

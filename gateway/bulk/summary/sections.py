@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from consilium.formats.fhir.values import Resource, code, codes, text
-from consilium.gateway.bulk.summary.words import kind, time_ms
+from consilium.gateway.bulk.summary.narrative_text import kind, time_ms
 from consilium.gateway.charts.chart import Entry, OpenChart
 
 SHOWN_MAX: Final = 100
@@ -64,7 +64,7 @@ class Section:
 
 
 @dataclass(frozen=True, slots=True)
-class Filled:
+class PopulatedSection:
     """A section's entries, newest first, and the number omitted."""
 
     section: Section
@@ -149,12 +149,14 @@ SECTIONS: Final = (
 """The sections in display order."""
 
 
-def says_none(entry: Entry) -> bool:
+def asserts_absence(entry: Entry) -> bool:
     """Return whether an entry asserts a known absence, such as "no known allergies"."""
     return bool(codes(_named(entry.resource)) & _SAYS_NONE)
 
 
-def fill(chart: OpenChart, may_read: Callable[[str], bool]) -> tuple[list[Filled], Filled]:
+def fill(
+    chart: OpenChart, may_read: Callable[[str], bool]
+) -> tuple[list[PopulatedSection], PopulatedSection]:
     """Return the populated sections, and a separate section of unconfirmed entries."""
     told = [one for one in chart if may_read(one.type) and _counts(one.resource)]
     confirmed = [one for one in told if one.confirmed]
@@ -167,10 +169,10 @@ def fill(chart: OpenChart, may_read: Callable[[str], bool]) -> tuple[list[Filled
 _APART: Final = Section("unconfirmed", "Not confirmed", lambda one: True)
 
 
-def _filled(section: Section, entries: Sequence[Entry], chart: OpenChart) -> Filled:
+def _filled(section: Section, entries: Sequence[Entry], chart: OpenChart) -> PopulatedSection:
     found = [one for one in entries if section.takes(one.resource)]
-    if not all(says_none(one) for one in found):
-        found = [one for one in found if not says_none(one)]
+    if not all(asserts_absence(one) for one in found):
+        found = [one for one in found if not asserts_absence(one)]
     if section.newest:
         of_each: dict[object, Entry] = {}
         for one in sorted(found, key=time_ms):
@@ -179,10 +181,10 @@ def _filled(section: Section, entries: Sequence[Entry], chart: OpenChart) -> Fil
     return _newest_first(section, found)
 
 
-def _newest_first(section: Section, entries: Sequence[Entry]) -> Filled:
+def _newest_first(section: Section, entries: Sequence[Entry]) -> PopulatedSection:
     ordered = sorted(entries, key=lambda one: (-time_ms(one), one.type, one.id))
     shown = ordered[: section.shown_max]
-    return Filled(section, shown, len(ordered) - len(shown))
+    return PopulatedSection(section, shown, len(ordered) - len(shown))
 
 
 def _counts(one: Resource) -> bool:

@@ -45,7 +45,7 @@ class KnownPatients(Protocol):
         ...
 
 
-class Nobody:
+class NoKnownPatients:
     """An empty `KnownPatients`."""
 
     def known_by(self, person: PatientKey) -> Sequence[Person]:
@@ -89,14 +89,14 @@ def named_members(
 
 def _references(resource: Mapping[str, Any], now_ms: int) -> Iterator[Mapping[str, Any]]:
     for member in parts(resource.get("member")):
-        if member.get("inactive") is not True and _stands(member.get("period"), now_ms):
+        if member.get("inactive") is not True and _is_current(member.get("period"), now_ms):
             yield from parts(member.get("entity"))
     for entry in parts(resource.get("entry")):
         if entry.get("deleted") is not True:
             yield from parts(entry.get("item"))
 
 
-def _stands(period: Any, now_ms: int) -> bool:
+def _is_current(period: Any, now_ms: int) -> bool:
     """Return whether a membership period has not ended.
 
     An unreadable one counts, because access is checked separately.

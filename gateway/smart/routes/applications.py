@@ -18,17 +18,17 @@ from joserfc import jws
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
-from consilium.gateway.rest.values import answered
+from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart.clients import Clients
+from consilium.gateway.smart.error_descriptions import plain
 from consilium.gateway.smart.keysets import Fetcher, key_set
 from consilium.gateway.smart.launches import ENDPOINT as LAUNCH
 from consilium.gateway.smart.logins import require_plain
 from consilium.gateway.smart.oauth import Answer, Request
 from consilium.gateway.smart.patients import Patients
-from consilium.gateway.smart.routes.exchanging import Handler, parameters, sent
-from consilium.gateway.smart.sentences import plain
+from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response
 from consilium.gateway.smart.server import Server
-from consilium.gateway.smart.shifts import Shifts
+from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
 
@@ -43,7 +43,12 @@ class Applications:
     """Handles clients' OAuth requests. Authlib calls block on disk I/O, so they run in a thread, one at a time."""
 
     def __init__(
-        self, server: Server, clients: Clients, shifts: Shifts, patients: Patients, fetcher: Fetcher
+        self,
+        server: Server,
+        clients: Clients,
+        shifts: SessionKeyManager,
+        patients: Patients,
+        fetcher: Fetcher,
     ) -> None:
         self._server = server
         self._clients = clients
@@ -65,12 +70,12 @@ class Applications:
     def _answering(self, name: str) -> Handler:
         async def answer(request: web.Request) -> web.StreamResponse:
             try:
-                return sent(await self._answer(name, request))
+                return to_http_response(await self._answer(name, request))
             except OAuth2Error as error:
-                return sent(self._server.handle_error_response(None, error))
+                return to_http_response(self._server.handle_error_response(None, error))
             except Refused as refusal:
                 told = {"error": "temporarily_unavailable", "error_description": refusal.words}
-                return answered(told, 503, {hdrs.RETRY_AFTER: "5"})
+                return private_json_response(told, 503, {hdrs.RETRY_AFTER: "5"})
 
         return answer
 

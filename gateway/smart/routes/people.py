@@ -14,12 +14,12 @@ from urllib.parse import urlsplit
 from aiohttp import hdrs, web
 from authlib.oauth2 import OAuth2Error
 
-from consilium.gateway.rest.values import answered
+from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart import demo, pages
-from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, WhichPatient
+from consilium.gateway.smart.error_descriptions import plain, sentence_of
+from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, PatientPrompt
 from consilium.gateway.smart.oauth import Answer
-from consilium.gateway.smart.routes.exchanging import Handler, parameters, sent
-from consilium.gateway.smart.sentences import plain, sentence_of
+from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response
 from consilium.gateway.smart.server import Server
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
@@ -60,7 +60,7 @@ class _Browsers:
             )
         data = parameters(await request.post() if request.method == hdrs.METH_POST else request.query)
         browser = request.cookies.get(COOKIE) or secrets.token_urlsafe(BROWSER_BYTES)
-        response = sent(await self._logins.begin(data, browser))
+        response = to_http_response(await self._logins.begin(data, browser))
         response.set_cookie(
             COOKIE,
             browser,
@@ -86,24 +86,24 @@ class _Browsers:
             data = parameters(await request.post())
             await self._logins.left(data.get("logout_token", ""))
         except OAuth2Error as error:
-            return sent(self._server.handle_error_response(None, error))
+            return to_http_response(self._server.handle_error_response(None, error))
         except Refused as refusal:
             told = {"error": "invalid_request", "error_description": plain(refusal.words)}
-            return answered(told, 400)
-        return answered({})
+            return private_json_response(told, 400)
+        return private_json_response({})
 
     async def who_are_you(self, request: web.Request) -> web.Response:
-        demo.require_here(request)
+        demo.require_loopback_request(request)
         people = await asyncio.to_thread(self._server.store.people)
-        return pages.who_are_you(
+        return pages.demo_login_page(
             request.query.get("state", ""), [(one.subject, one.name or one.subject) for one in people]
         )
 
 
-def _next(found: Answer | WhichPatient) -> web.Response:
-    if isinstance(found, WhichPatient):
-        return pages.which_patient(found.application, found.choice, found.wrong)
-    return sent(found)
+def _next(found: Answer | PatientPrompt) -> web.Response:
+    if isinstance(found, PatientPrompt):
+        return pages.patient_selection_page(found.application, found.choice, found.wrong)
+    return to_http_response(found)
 
 
 def _shown(handler: Handler) -> Handler:

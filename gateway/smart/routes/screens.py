@@ -9,20 +9,20 @@ from __future__ import annotations
 from aiohttp import web
 
 from consilium.gateway.rest.authentication import bearer
-from consilium.gateway.rest.values import answered, read_value
+from consilium.gateway.rest.values import private_json_response, read_value
+from consilium.gateway.smart.browser_sessions import Asked, BrowserSessions
 from consilium.gateway.smart.requesters import TokenAskers
-from consilium.gateway.smart.screens import Asked, Screens
 
 
-def routes(at_portal: TokenAskers, screens: Screens) -> list[web.RouteDef]:
+def routes(at_portal: TokenAskers, screens: BrowserSessions) -> list[web.RouteDef]:
     """Return the routes. `at_portal` accepts only the portal's tokens, so no other application gets a signing key."""
 
     async def tell(request: web.Request) -> web.Response:
-        return answered(await screens.about(at_portal.known(bearer(request)).grant))
+        return private_json_response(await screens.about(at_portal.known(bearer(request)).grant))
 
     async def begin(request: web.Request) -> web.Response:
         grant = at_portal.known(bearer(request)).grant
         await screens.begin(grant, await read_value(request, Asked))
-        return answered({}, 201)
+        return private_json_response({}, 201)
 
     return [web.get("/smart/shift", tell), web.post("/smart/shift", begin)]

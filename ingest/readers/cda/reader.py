@@ -13,8 +13,16 @@ import msgspec
 from consilium.ingest.readers.cda.conversion import converted
 from consilium.ingest.readers.cda.scan import Scanned, scan
 from consilium.ingest.readers.content import Content
-from consilium.ingest.readers.converted import Json, labelled, named, names, references, resource, sound
-from consilium.ingest.readers.original import ORIGINAL_BYTES_MAX, kept
+from consilium.ingest.readers.converted import (
+    Json,
+    labelled,
+    named,
+    names,
+    references,
+    resource,
+    valid_resources,
+)
+from consilium.ingest.readers.original import ORIGINAL_BYTES_MAX, original_document
 from consilium.ingest.readers.reader import Document, Resource
 from consilium.ingest.readers.xml_encoding import xml_text
 from consilium.ingest.validation.problems import Problem
@@ -56,7 +64,8 @@ class ClinicalDocuments:
         patient = next((one.full_url for one in made if one.value["resourceType"] == "Patient"), None)
         others = [one for one in made if one.full_url != patient]
         yield Document(
-            [*made, kept(raw, MEDIA_TYPE, "the original", patient, references(others))], remarks=remarks
+            [*made, original_document(raw, MEDIA_TYPE, "the original", patient, references(others))],
+            remarks=remarks,
         )
 
 
@@ -77,7 +86,7 @@ def _made(text: bytes, base: uuid.UUID, found: Scanned, remarks: list[Problem]) 
         made = [
             resource(_closed(value, values), value["resourceType"], name) for name, value in values.items()
         ]
-        good = {str(one.full_url): one for one in sound(made, remarks)}
+        good = {str(one.full_url): one for one in valid_resources(made, remarks)}
         if len(good) == len(values):
             return list(good.values())
         # Dropping a resource removes the references to it, which may invalidate others.

@@ -13,21 +13,21 @@ from typing import NamedTuple
 
 from consilium.ingest.readers.hl7v2.fields import Segment
 
-Words = tuple[str, ...]
+KeyParts = tuple[str, ...]
 
 
-class About(NamedTuple):
+class ResourceKey(NamedTuple):
     """A resource's key: its `topic` (an order, visit or list) and its `name` within the topic.
 
     `is_list` means that each message carries the whole topic, so omitted items are retracted.
     """
 
-    topic: Words
-    name: Words = ()
+    topic: KeyParts
+    name: KeyParts = ()
     is_list: bool = False
 
 
-def visit(segments: list[Segment]) -> Words:
+def visit(segments: list[Segment]) -> KeyParts:
     """Return a visit's key: its number, or else its start time, or else the message's key."""
     for one in segments:
         if one.name == "PV1":
@@ -38,12 +38,12 @@ def visit(segments: list[Segment]) -> Words:
     return ("visit of", *message(segments[0]))
 
 
-def message(header: Segment) -> Words:
+def message(header: Segment) -> KeyParts:
     """Return a message's key: its control ID and timestamp."""
     return (header.text(10), header.text(7))
 
 
-def order(header: Segment, common: Segment | None, detail: Segment | None) -> Words:
+def order(header: Segment, common: Segment | None, detail: Segment | None) -> KeyParts:
     """Return the key of an order and test, preferring the filler's number to the placer's.
 
     The key includes the date, because small laboratories restart their numbering daily.
@@ -62,26 +62,26 @@ def order(header: Segment, common: Segment | None, detail: Segment | None) -> Wo
     return ("results of", *message(header), *examined)
 
 
-def in_a_list(one: Segment, stay: Words) -> About:
+def in_a_list(one: Segment, stay: KeyParts) -> ResourceKey:
     """Return the key of a diagnosis or allergy, which ADT messages send as complete lists."""
     if one.name == "DG1":
         said = one.text(20) or one.text(3) or one.text(3, 2) or one.text(4)
-        return About(("diagnoses", *stay), (said,), is_list=True)
-    return About(("allergies",), (one.text(3) or one.text(3, 2),), is_list=True)
+        return ResourceKey(("diagnoses", *stay), (said,), is_list=True)
+    return ResourceKey(("allergies",), (one.text(3) or one.text(3, 2),), is_list=True)
 
 
-def result(one: Segment, topic: Words) -> About:
+def result(one: Segment, topic: KeyParts) -> ResourceKey:
     """Return a result's key within its order."""
-    return About(topic, (one.text(3) or one.text(3, 2), one.text(4)))
+    return ResourceKey(topic, (one.text(3) or one.text(3, 2), one.text(4)))
 
 
-def vaccination(one: Segment, common: Segment | None) -> About:
+def vaccination(one: Segment, common: Segment | None) -> ResourceKey:
     """Return a vaccination's key: its order number, or else its date and vaccine."""
     number = "" if common is None else common.text(3) or common.text(2)
     said = (number,) if number not in ("", "9999") else (one.text(3)[:8], one.text(5))
-    return About(("vaccination", *said))
+    return ResourceKey(("vaccination", *said))
 
 
-def document(number: str, header: Segment) -> Words:
+def document(number: str, header: Segment) -> KeyParts:
     """Return a document's key: its number, or else the message's key."""
     return ("document", number) if number else ("document of", *message(header))

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from typing import Final, Literal
 
 from consilium.ingest.readers.converted import Json
-from consilium.ingest.readers.hl7v2.messages import Read
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.readers.hl7v2.patients import numbers
-from consilium.ingest.readers.reader import Claim
+from consilium.ingest.readers.reader import MergeAssertion
 
 _ONE: Final = frozenset({"A18", "A24", "A30", "A34", "A36", "A39", "A40", "A46", "A47"})
 _TWO: Final = frozenset({"A37"})
@@ -21,7 +21,7 @@ _MOVED: Final = frozenset({"A43", "A44", "A45"})
 EVENTS: Final = _ONE | _TWO | _MOVED
 
 
-def claims(message: Read, place: str) -> Iterator[Claim]:
+def claims(message: ParsedMessage, place: str) -> Iterator[MergeAssertion]:
     """Yield a message's merge assertions: one per MRG segment, or per pair of PID segments."""
     if message.kind != "ADT" or message.event not in EVENTS:
         return
@@ -35,6 +35,6 @@ def claims(message: Read, place: str) -> Iterator[Claim]:
         found = tuple(numbers(segment, message.sender))
         is_claim = segment.name == "MRG" or message.event in ("A24", "A37")
         if is_claim and last and found and found != last:
-            yield Claim(says, last, found, place)
+            yield MergeAssertion(says, last, found, place)
         if segment.name == "PID":
             last = found

@@ -12,7 +12,7 @@ from consilium.ingest.readers.converted import Json, labelled, named, resource
 from consilium.ingest.readers.hl7v2 import charsets, clinical, identity
 from consilium.ingest.readers.hl7v2.fields import Segment, parsed, zone_of
 from consilium.ingest.readers.hl7v2.framing import Message
-from consilium.ingest.readers.hl7v2.identity import About
+from consilium.ingest.readers.hl7v2.identity import ResourceKey
 from consilium.ingest.readers.reader import Resource
 from consilium.ledger.errors import Refused
 
@@ -28,7 +28,7 @@ SNAPSHOTS: Final[Mapping[str, bool]] = {"AL1": False, "DG1": True, "PV1": True}
 
 
 @dataclass(frozen=True, slots=True)
-class Read:
+class ParsedMessage:
     """A parsed message. `is_guessed` means that its character set was guessed."""
 
     segments: Sequence[Segment]
@@ -72,7 +72,7 @@ class Read:
         return max(said, default="")
 
 
-def read(message: Message, encoding: str, wanted: frozenset[str] | None = None) -> Read:
+def read(message: Message, encoding: str, wanted: frozenset[str] | None = None) -> ParsedMessage:
     """Parse a message, or only its `wanted` segments. A file `encoding` other than UTF-8 overrides MSH-18.
 
     Raises:
@@ -89,21 +89,21 @@ def read(message: Message, encoding: str, wanted: frozenset[str] | None = None) 
     charset = charset if encoding == "utf-8" else ""
     kept = [one for one in message.segments if wanted is None or one[:3].decode("ascii", "replace") in wanted]
     text, is_guessed = charsets.decoded(b"\r".join(kept), charset)
-    return Read(parsed(text), is_guessed)
+    return ParsedMessage(parsed(text), is_guessed)
 
 
-Naming = Callable[[Json, About], tuple[Json, str]]
+Naming = Callable[[Json, ResourceKey], tuple[Json, str]]
 """Assigns a resource its reference, given its key."""
 
 
-class Maker:
+class ResourceBuilder:
     """Converts one message to resources that reference `patient`.
 
     Names derive from `place` unless `naming` is given.
     """
 
     def __init__(
-        self, message: Read, patient: str, base: uuid.UUID, place: str, naming: Naming | None = None
+        self, message: ParsedMessage, patient: str, base: uuid.UUID, place: str, naming: Naming | None = None
     ) -> None:
         self._message = message
         self._patient = patient
@@ -125,7 +125,7 @@ class Maker:
             return
         if self._message.kind == "ADT":
             if stands("PV1"):
-                visit = About(self._stay)
+                visit = ResourceKey(self._stay)
                 yield from self._each("PV1", lambda one: (clinical.visit(one, event, zone), visit))
             if stands("DG1"):
                 yield from self._each("DG1", lambda one: (clinical.diagnosis(one, zone), self._listed(one)))
@@ -134,10 +134,12 @@ class Maker:
         yield from self._vaccinations(zone)
         yield from self._results(zone)
 
-    def _listed(self, one: Segment) -> About:
+    def _listed(self, one: Segment) -> ResourceKey:
         return identity.in_a_list(one, self._stay)
 
-    def _each(self, name: str, make: Callable[[Segment], tuple[Json | None, About]]) -> Iterator[Resource]:
+    def _each(
+        self, name: str, make: Callable[[Segment], tuple[Json | None, ResourceKey]]
+    ) -> Iterator[Resource]:
         for one in self._message.all(name):
             value, about = make(one)
             if value is not None:
@@ -148,7 +150,7 @@ class Maker:
             value = clinical.document(txa, self._message.all("OBX"), zone)
             if value is not None:
                 topic = identity.document(txa.text(12), self._message.segments[0])
-                yield self._resource(value, About(topic))
+                yield self._resource(value, ResourceKey(topic))
 
     def _vaccinations(self, zone: str) -> Iterator[Resource]:
         common: Segment | None = None
@@ -199,14 +201,14 @@ class Maker:
         if order is not None and made:
             value = clinical.report(order, [str(one.full_url) for one in made], zone)
             if value is not None:
-                yield self._resource(value, About(topic))
+                yield self._resource(value, ResourceKey(topic))
 
-    def _resource(self, value: Json, about: About) -> Resource:
+    def _resource(self, value: Json, about: ResourceKey) -> Resource:
         whose = "patient" if value["resourceType"] in _OF_PATIENT else "subject"
         value = labelled({**value, whose: {"reference": self._patient}}, self._secrecy)
         value, name = self._naming(value, about)
         return resource(value, self._place, name)
 
-    def _by_place(self, value: Json, about: About) -> tuple[Json, str]:
+    def _by_place(self, value: Json, about: ResourceKey) -> tuple[Json, str]:
         self._count += 1
         return value, named(self._base, self._place, self._count)

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from typing import IO, Final
 
 from consilium.ingest.readers.content import Content
-from consilium.ingest.readers.converted import Json, named, references, resource, sound
+from consilium.ingest.readers.converted import Json, named, references, resource, valid_resources
 from consilium.ingest.readers.hl7v2 import patients
 from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS
-from consilium.ingest.readers.hl7v2.messages import Maker, Read, read
+from consilium.ingest.readers.hl7v2.messages import ParsedMessage, ResourceBuilder, read
 from consilium.ingest.readers.hl7v2.survey import Key, Survey, surveyed
-from consilium.ingest.readers.original import kept
+from consilium.ingest.readers.original import original_document
 from consilium.ingest.readers.reader import Document, Resource
 from consilium.ingest.validation.problems import LISTED_MAX, Problem
 from consilium.ledger.errors import Refused
@@ -87,7 +87,7 @@ def _original(message: Message, content: Content, *, is_first: bool) -> bytes:
     return (content.mark if is_first else b"") + message.raw.decode().encode(content.encoding)
 
 
-def _is_somebodys(found: Read, place: str, remarks: list[Problem]) -> bool:
+def _is_somebodys(found: ParsedMessage, place: str, remarks: list[Problem]) -> bool:
     """Return whether to import a message. Raises Refused if it should have exactly one patient and does not."""
     count = len(found.all("PID"))
     if not count and found.kind in _NOBODYS:
@@ -108,7 +108,7 @@ def _is_somebodys(found: Read, place: str, remarks: list[Problem]) -> bool:
 
 
 def _made(
-    found: Read,
+    found: ParsedMessage,
     raw: bytes,
     number: int,
     place: str,
@@ -132,13 +132,13 @@ def _made(
         else _patient(key, survey, met)
     )
     if is_new is not None:
-        yield from sound([resource(is_new, place, patient)], remarks)
+        yield from valid_resources([resource(is_new, place, patient)], remarks)
 
     def stands(name: str) -> bool:
         return key is None or survey.has_last_word(key, found, number, name)
 
-    made = list(sound(Maker(found, patient, survey.base, place).made(stands), remarks))
-    original = kept(raw, MEDIA_TYPE, place, patient, references(made))
+    made = list(valid_resources(ResourceBuilder(found, patient, survey.base, place).made(stands), remarks))
+    original = original_document(raw, MEDIA_TYPE, place, patient, references(made))
     if isinstance(original, Resource):
         yield from made
     yield original
@@ -152,7 +152,7 @@ def _patient(key: Key, survey: Survey, met: dict[Key, str]) -> tuple[str, Json |
     return met[key], survey.patients[key]
 
 
-def _remark(message: Message, found: Read, place: str, remarks: list[Problem]) -> None:
+def _remark(message: Message, found: ParsedMessage, place: str, remarks: list[Problem]) -> None:
     if found.is_guessed:
         told = "it names no character set and is not UTF-8, so it is read as Windows-1252"
         _add(remarks, Problem("bundle.not_utf8", "MSH-18", told, place=place))

@@ -15,8 +15,8 @@ from consilium.ingest.readers.converted import Json, names
 from consilium.ingest.readers.hl7v2 import patients as people
 from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS, claims
-from consilium.ingest.readers.hl7v2.messages import SNAPSHOTS, Read, read
-from consilium.ingest.readers.reader import Claim
+from consilium.ingest.readers.hl7v2.messages import SNAPSHOTS, ParsedMessage, read
+from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.validation.demographics import SALT_BYTES, Traits, differences, joined, read_traits
 from consilium.ingest.validation.problems import LISTED_MAX, Problem
 from consilium.ledger.errors import Refused
@@ -53,9 +53,9 @@ class Survey:
     traits: dict[Key, Traits] = field(default_factory=dict)
     doubtful: set[Key] = field(default_factory=set)
     """The record numbers that appear to belong to two different people."""
-    claims: list[Claim] = field(default_factory=list)
+    claims: list[MergeAssertion] = field(default_factory=list)
 
-    def has_last_word(self, key: Key, message: Read, number: int, name: str) -> bool:
+    def has_last_word(self, key: Key, message: ParsedMessage, number: int, name: str) -> bool:
         """Return whether this message is the last snapshot of a segment type for its patient or visit."""
         return self.last.get(_snapshot(key, message, name)) == number
 
@@ -101,7 +101,7 @@ def _is_known(survey: Survey, message: Message) -> bool:
     return False
 
 
-def _learn(survey: Survey, message: Read, number: int, present: set[str]) -> None:
+def _learn(survey: Survey, message: ParsedMessage, number: int, present: set[str]) -> None:
     pids = message.all("PID")
     numbers = people.numbers(pids[0], message.sender) if len(pids) == 1 else []
     key = people.key(numbers)
@@ -125,7 +125,7 @@ def _learn(survey: Survey, message: Read, number: int, present: set[str]) -> Non
             survey.last[_snapshot(key, message, name)] = number
 
 
-def _snapshot(key: Key, message: Read, name: str) -> int:
+def _snapshot(key: Key, message: ParsedMessage, name: str) -> int:
     return hash((key, name, message.visit() if SNAPSHOTS[name] else ""))
 
 

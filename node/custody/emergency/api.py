@@ -14,7 +14,7 @@ from consilium.contracts.access.summaries import SummaryOpening
 
 
 @dataclass(frozen=True, slots=True)
-class Owed:
+class ReviewBacklog:
     """An institution's break-glass review backlog.
 
     `open` counts all pending reviews, `overdue` lists those past their deadline, and `uncounted` counts those
@@ -39,7 +39,7 @@ class Alarms:
     """
 
     time_ms: int
-    institutions: tuple[Owed, ...]
+    institutions: tuple[ReviewBacklog, ...]
     unreported: int
     is_overdue: bool
     is_damaged: bool
@@ -56,7 +56,7 @@ class Signer:
 
 
 @dataclass(frozen=True, slots=True)
-class HandedOut:
+class ReleasedSummary:
     """An encrypted emergency summary, with the signed log entry that records its release."""
 
     envelope: bytes
@@ -65,7 +65,7 @@ class HandedOut:
     signature: bytes
 
 
-class EmergencyDesk(Protocol):
+class EmergencyService(Protocol):
     """The node's emergency access service."""
 
     async def alarms(self) -> Alarms:
@@ -81,7 +81,7 @@ class EmergencyDesk(Protocol):
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
-    ) -> HandedOut:
+    ) -> ReleasedSummary:
         """Log the access, then return a patient's encrypted summary. This is allowed only while no quorum is
         reachable.
 

@@ -24,8 +24,8 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OK
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
-from consilium.node.custody.emergency.api import Alarms, HandedOut, Owed, Signer
-from consilium.node.custody.emergency.summaries import SummaryDesk
+from consilium.node.custody.emergency.api import Alarms, ReleasedSummary, ReviewBacklog, Signer
+from consilium.node.custody.emergency.summaries import SummaryService
 from consilium.node.mempool.submitter import Submitter
 from consilium.storage.height import Tip
 
@@ -42,7 +42,7 @@ _log = structlog.get_logger("consilium.oversight")
 
 
 class Oversight:
-    """Implements `EmergencyDesk` and runs the periodic checks. `counted` receives the alarms after each check."""
+    """Implements `EmergencyService` and runs the periodic checks. `counted` receives the alarms after each check."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class Oversight:
         state: Callable[[], StateReader],
         validators: Callable[[], ValidatorSet],
         reaches_quorum: Callable[[], bool],
-        desk: SummaryDesk | None,
+        desk: SummaryService | None,
         submitter: Submitter | None,
         counted: Callable[[Alarms], None],
         look_s: float = LOOK_S,
@@ -81,7 +81,7 @@ class Oversight:
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
-    ) -> HandedOut:
+    ) -> ReleasedSummary:
         in_reach = self._reaches_quorum()
         handed = await asyncio.to_thread(
             self._required().open, patient, reason, opened_ms, signers, in_reach=in_reach
@@ -126,7 +126,7 @@ class Oversight:
         for institution in emergency.institutions_owing(state):
             reviews = emergency.reviews_of(state, institution)
             owed.append(
-                Owed(
+                ReviewBacklog(
                     institution=institution,
                     open=len(reviews.open) + reviews.uncounted,
                     overdue=emergency.overdue_reviews(reviews, time_ms),
@@ -208,7 +208,7 @@ class Oversight:
         first = sum(1 for one in order if one[: len(glass)] < glass) % len(order)
         return (order.index(self._key) - first) % len(order)
 
-    def _required(self) -> SummaryDesk:
+    def _required(self) -> SummaryService:
         if self._desk is None:
             raise Refused("summary.not_yours", "this node has no institution wallet")
         return self._desk

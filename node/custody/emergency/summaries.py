@@ -25,7 +25,7 @@ from consilium.contracts.people import (
 from consilium.ledger.crypto import Digest, verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.node.custody.emergency.api import HandedOut, Signer
+from consilium.node.custody.emergency.api import ReleasedSummary, Signer
 from consilium.node.custody.emergency.summary_log import Logged, SummaryLog
 from consilium.runtime import files
 from consilium.runtime.clock import NodeClock
@@ -44,7 +44,7 @@ ENDED: Final = ("summary.opted_out", "erasure.erased")
 """The errors that permanently prevent opening a summary, so that it is deleted."""
 
 
-class SummaryDesk:
+class SummaryService:
     """Stores and releases emergency summaries. Methods block on disk I/O, so call them in a thread."""
 
     def __init__(
@@ -76,7 +76,7 @@ class SummaryDesk:
         return self._wallet.identity
 
     def deposit(self, patient: bytes, envelope: bytes) -> None:
-        """Store a summary if the chain assigns this envelope to this institution. See `EmergencyDesk`."""
+        """Store a summary if the chain assigns this envelope to this institution. See `EmergencyService`."""
         if len(envelope) > SUMMARY_BYTES_MAX:
             raise Refused("codec.oversized", f"a summary has at most {SUMMARY_BYTES_MAX} bytes")
         placed = summaries.SUMMARIES.get(self._state(), patient, self.institution)
@@ -94,8 +94,8 @@ class SummaryDesk:
 
     def open(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer], *, in_reach: bool
-    ) -> HandedOut:
-        """Log the access, then return the summary (see `EmergencyDesk`).
+    ) -> ReleasedSummary:
+        """Log the access, then return the summary (see `EmergencyService`).
 
         `in_reach` is whether a quorum is reachable.
         """
@@ -145,7 +145,7 @@ class SummaryDesk:
         )
         reported = summaries.openings_of(state, self.institution)
         logged = self.log.write(entry, self._wallet.signing, reported)
-        return HandedOut(envelope, logged.entry, logged.institution_key, logged.signature)
+        return ReleasedSummary(envelope, logged.entry, logged.institution_key, logged.signature)
 
     def unreported(self, state: StateReader) -> int:
         """Return the number of log entries that are not on the chain yet."""

@@ -22,8 +22,8 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OK
 from consilium.ledger.merkle import merkle_root
 from consilium.ledger.state import StateReader
-from consilium.node.custody.local_reads.service import OwnRecordsDesk
-from consilium.node.mempool.submitter import Submits
+from consilium.node.custody.local_reads.service import LocalReadService
+from consilium.node.mempool.submitter import OperationSubmitter
 
 LOOK_S: Final = 5.0
 GATHER_MS: Final = 10 * 60 * 1000
@@ -35,7 +35,7 @@ _log = structlog.get_logger("consilium.readings")
 
 
 @dataclass(frozen=True, slots=True)
-class Owed:
+class ReadBacklog:
     """The uncommitted local reads: their count, and the time of the oldest in milliseconds (None if there are none)."""
 
     count: int
@@ -51,12 +51,12 @@ class ReadingsCommitter:
     def __init__(
         self,
         *,
-        desk: OwnRecordsDesk,
+        desk: LocalReadService,
         tip_ms: Callable[[], int],
         state: Callable[[], StateReader],
-        submitter: Submits,
+        submitter: OperationSubmitter,
         clock_ms: Callable[[], int],
-        counted: Callable[[Owed], None] = lambda owed: None,
+        counted: Callable[[ReadBacklog], None] = lambda owed: None,
     ) -> None:
         self._desk = desk
         self._tip_ms = tip_ms
@@ -64,7 +64,7 @@ class ReadingsCommitter:
         self._submitter = submitter
         self._clock_ms = clock_ms
         self._counted = counted
-        self._owed = Owed(0, None, False, False, "")
+        self._owed = ReadBacklog(0, None, False, False, "")
 
     async def run(self) -> None:
         """Verify the whole log once, then check periodically until cancelled."""
@@ -112,12 +112,12 @@ class ReadingsCommitter:
         waited_ms = self._clock_ms() - batch[0].entry.read_ms
         return len(batch) == readings.LINES_PER_BATCH_MAX or not -GATHER_MS < waited_ms < GATHER_MS
 
-    def _owing(self, batch: list[LoggedReading]) -> Owed:
+    def _owing(self, batch: list[LoggedReading]) -> ReadBacklog:
         state = self._state()
         known = readings.log_of(state, self._desk.institution)
         shared = rules.shared_version(state, self._tip_ms())
         since_ms = batch[0].entry.read_ms if batch else None
-        return Owed(
+        return ReadBacklog(
             count=max(0, self._desk.log.count - known.lines),
             since_ms=since_ms,
             is_overdue=since_ms is not None and self._clock_ms() - since_ms > COMMITTED_WITHIN_MS,
@@ -125,7 +125,7 @@ class ReadingsCommitter:
             damage=self._desk.log.damage,
         )
 
-    def _say(self, owed: Owed) -> None:
+    def _say(self, owed: ReadBacklog) -> None:
         before, self._owed = self._owed, owed
         self._counted(owed)
         if owed.damage and owed.damage != before.damage:

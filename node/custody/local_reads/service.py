@@ -16,9 +16,9 @@ from consilium.client.crypto.envelope import Context, EnvelopeHead, parse
 from consilium.client.crypto.records import data_key_as_author
 from consilium.client.rpc.local_access_log import (
     READING_VERSION,
+    LocalAccessRequest,
     LoggedReading,
     OwnReading,
-    OwnRequest,
     ProvedReading,
     look_digest,
 )
@@ -46,7 +46,7 @@ class Envelopes(Protocol):
     def get(self, digest: bytes) -> bytes | None: ...
 
 
-class OwnRecordsDesk:
+class LocalReadService:
     """The local read service. Methods block on disk I/O, so call them in a thread."""
 
     def __init__(
@@ -71,7 +71,7 @@ class OwnRecordsDesk:
         """The 16-byte id of the institution that owns the records."""
         return self.wallet.identity
 
-    def open(self, asked: OwnRequest) -> bytes:
+    def open(self, asked: LocalAccessRequest) -> bytes:
         """Log the read, and return the records' data keys in order, encrypted for the request's key.
 
         Raises Refused `readings.*`, `identity.*`, `consent.unknown_purpose`, `erasure.erased`, `vault.*`,
@@ -153,7 +153,7 @@ class OwnRecordsDesk:
             raise Refused("readings.bad_log", f"the ledger has no commitment {number}")
         return batch
 
-    def _require_reader(self, asked: OwnRequest, state: StateReader) -> None:
+    def _require_reader(self, asked: LocalAccessRequest, state: StateReader) -> None:
         require_purpose(asked.purpose)
         self._require_clock(asked.read_ms)
         problem = identity.key_standing(state, asked.reader, asked.reader_key, self._clock())

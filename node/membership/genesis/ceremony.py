@@ -92,7 +92,7 @@ class FoundingCard(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class NodeEndpoints:
     """A node's listening addresses, advertised address and role."""
 
     address: str
@@ -106,7 +106,7 @@ class Place:
 def make_folder(
     folder: Path,
     name: str,
-    place: Place,
+    place: NodeEndpoints,
     passphrase: str,
     *,
     passphrase_file: str = "",

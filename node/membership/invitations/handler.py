@@ -19,10 +19,10 @@ from consilium.config.loader import Config, Peer, read_peers
 from consilium.config.sections import PEERS_MAX
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis.ceremony import add_peers
-from consilium.node.membership.invitations.invitee_store import Arrival, Ending, Visitor, VisitorsBook
-from consilium.node.membership.invitations.progress import Ledger, Progress, progress, words
-from consilium.node.mempool.submitter import Submits
-from consilium.p2p.visitors import VISITORS_MAX, Attend
+from consilium.node.membership.invitations.invitee_store import Arrival, Ending, InvitationStore, Visitor
+from consilium.node.membership.invitations.progress import Ledger, Progress, describe_progress, progress
+from consilium.node.mempool.submitter import OperationSubmitter
+from consilium.p2p.invitees import VISITORS_MAX, Attend
 from consilium.runtime.clock import monotonic_s, wall_ns
 
 LOOK_S: Final = 1.0
@@ -45,7 +45,7 @@ class Answer(msgspec.Struct, frozen=True):
     detail: str = ""
 
 
-class Reception:
+class InvitationHandler:
     """A background task that handles invitations.
 
     `expect` tells the mesh which keys to accept, `ledger` is called in a thread, and `reload` reloads the peer
@@ -58,7 +58,7 @@ class Reception:
         config: Config,
         chain_id: bytes,
         ledger: Callable[[], Ledger],
-        submitter: Submits | None,
+        submitter: OperationSubmitter | None,
         expect: Callable[[Collection[bytes], Attend], None],
         reload: Callable[[], Awaitable[Config]],
     ) -> None:
@@ -68,7 +68,7 @@ class Reception:
         self._submitter = submitter
         self._expect = expect
         self._reload = reload
-        self._book = VisitorsBook(config.folder)
+        self._book = InvitationStore(config.folder)
         self._read_ns = 0
         self._visitors: dict[bytes, Visitor] = {}
         self._refused: dict[bytes, tuple[str, float]] = {}
@@ -102,7 +102,7 @@ class Reception:
                         "arrived": visitor.arrival is not None,
                         "problem": self._refused.get(key, ("",))[0],
                         "proposal": told.proposal.hex() if told.proposal else "",
-                        "reason": words(told),
+                        "reason": describe_progress(told),
                     }
                 )
         return found

@@ -64,7 +64,7 @@ class Visitor(msgspec.Struct, frozen=True):
         )
 
 
-class VisitorsBook:
+class InvitationStore:
     """The invitation files in a node's folder. All methods block."""
 
     def __init__(self, folder: Path) -> None:

@@ -24,7 +24,7 @@ from consilium.node.membership.invitations.invitation import (
     genesis_value,
     sealed,
 )
-from consilium.node.membership.invitations.invitee_store import Visitor, VisitorsBook
+from consilium.node.membership.invitations.invitee_store import InvitationStore, Visitor
 from consilium.runtime import files
 from consilium.runtime.retry import LOCAL_WAIT
 
@@ -68,7 +68,7 @@ def issue(
             genesis=genesis_value(genesis),
         )
     )
-    VisitorsBook(config.folder).invite(
+    InvitationStore(config.folder).invite(
         Visitor(Hex32(SigningKey(seed).public), name, node, list(roles), ends_ms)
     )
     return made

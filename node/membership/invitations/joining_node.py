@@ -29,15 +29,15 @@ from consilium.config.loader import Config, load_config
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_to_json
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import FoundingCard, Place
+from consilium.node.membership.genesis.ceremony import FoundingCard, NodeEndpoints
 from consilium.node.membership.invitations.handler import Answer
 from consilium.node.membership.invitations.invitation import Invitation, to_json
 from consilium.node.membership.invitations.invitee_store import Arrival
 from consilium.node.membership.invitations.progress import Progress
 from consilium.node.stores.disk import FOLDERS, RESTORED_FOLDER, init_stores, install_restored, require_stores
 from consilium.p2p.dialer import OTHER_NODE, SHUT_OUT
+from consilium.p2p.invitees import InviteeRequestFailed, visit
 from consilium.p2p.policy import Address
-from consilium.p2p.visitors import NotReceived, visit
 from consilium.runtime import files
 
 PASSPHRASE_BYTES: Final = 32
@@ -58,7 +58,7 @@ After = Callable[[str], None]
 def prepare(
     folder: Path,
     invitation: Invitation,
-    place: Place,
+    place: NodeEndpoints,
     passphrase: tuple[str, str] | None = None,
     after: After = lambda step: None,
     environment: Mapping[str, str] = os.environ,
@@ -131,7 +131,7 @@ async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
     try:
         raw = await visit(invitation.key, chain_id, bytes(host.key), address, encode_json(arrival))
         answer = decode_json(raw[:ANSWER_BYTES_MAX], Answer)
-    except NotReceived as refused:
+    except InviteeRequestFailed as refused:
         if str(refused) == SHUT_OUT:
             raise Refused(
                 "invitation.unknown", f"{host.name or host.address} closed the connection"
@@ -154,7 +154,11 @@ def _refuse_founder(folder: Path) -> None:
 
 
 def _make_keys(
-    folder: Path, invitation: Invitation, place: Place, passphrase: tuple[str, str] | None, after: After
+    folder: Path,
+    invitation: Invitation,
+    place: NodeEndpoints,
+    passphrase: tuple[str, str] | None,
+    after: After,
 ) -> None:
     making, made = folder / MAKING, folder / MADE
     shutil.rmtree(making, ignore_errors=True)

@@ -98,7 +98,7 @@ def progress(visitor: Visitor, ledger: Ledger) -> tuple[Progress, Operation | No
     ), None
 
 
-def words(told: Progress) -> str:
+def describe_progress(told: Progress) -> str:
     """Format an invitee's progress for display."""
     if told.stage == "voting":
         votes = "1 more vote" if told.needed == 1 else f"{told.needed} more votes"

@@ -24,7 +24,7 @@ from consilium.contracts.people import credentials, identity
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
-from consilium.node.stores.searching import Row, search
+from consilium.node.stores.state_scan import Row, search
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import read_bounded
 from consilium.storage.chain import ChainStore
@@ -40,7 +40,7 @@ CERTIFICATE: Final = "certificate"
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class ExpiringItem:
     """An item that is valid from `begins_ms` to `ends_ms` (Unix time).
 
     `name` identifies it within its kind, and `detail` describes it.
@@ -62,7 +62,7 @@ class Ending:
         return f"{self.detail} {'ended' if self.ends_ms <= now_ms else 'ends'} at {at:%Y-%m-%d %H:%M} UTC"
 
 
-def certificates(config: Config) -> Iterator[Ending]:
+def certificates(config: Config) -> Iterator[ExpiringItem]:
     """Yield the expiry of each readable TLS certificate of the node and its FHIR endpoint."""
     for name, chain in (("rpc", config.rpc.tls_certificate), ("gateway", config.gateway.tls_certificate)):
         if chain:
@@ -73,24 +73,24 @@ def certificates(config: Config) -> Iterator[Ending]:
                 )
 
 
-def of_certificate(section: str, path: Path, chain: Sequence[x509.Certificate]) -> Ending:
+def of_certificate(section: str, path: Path, chain: Sequence[x509.Certificate]) -> ExpiringItem:
     """Return the expiry of a chain's leaf certificate. The rest of the chain is ignored."""
     own = chain[0]
     begins_ms, ends_ms = (
         int(at.timestamp() * 1000) for at in (own.not_valid_before_utc, own.not_valid_after_utc)
     )
-    return Ending(CERTIFICATE, section, f"[{section}] {path}", begins_ms, ends_ms)
+    return ExpiringItem(CERTIFICATE, section, f"[{section}] {path}", begins_ms, ends_ms)
 
 
 def of_governance(
     state: StateReader, validators: ValidatorSet, institution: bytes, tip_ms: int
-) -> Iterator[Ending]:
+) -> Iterator[ExpiringItem]:
     """The institution's candidates, its open proposals, and those on which it may vote and has not."""
     for one in ballot.candidates(state):
         if one.institution == institution and tip_ms < one.expires_ms:
             begins_ms = one.expires_ms - ballot.CANDIDATE_LIFETIME_MS
             key = one.key.hex()
-            yield Ending(
+            yield ExpiringItem(
                 "candidate", key, f"the time of validator {key[:16]}… to join", begins_ms, one.expires_ms
             )
     voters = {one.institution: None for one in validators.validators}
@@ -103,13 +103,13 @@ def of_governance(
             begins_ms, name = found.expires_ms - ballot.PROPOSAL_LIFETIME_MS, proposal.hex()
             if institution not in (*found.approvals, *found.rejections):
                 said = f"the time to vote on proposal {name}"
-                yield Ending("vote", name, said, begins_ms, found.expires_ms)
+                yield ExpiringItem("vote", name, said, begins_ms, found.expires_ms)
             elif found.proposer == institution:
                 said = f"the time of others to vote on this institution's proposal {name}"
-                yield Ending("proposal", name, said, begins_ms, found.expires_ms)
+                yield ExpiringItem("proposal", name, said, begins_ms, found.expires_ms)
 
 
-async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[Ending]:
+async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[ExpiringItem]:
     """Return the latest credential of each kind and holder for the institution and its staff.
 
     Scans the whole state.
@@ -120,7 +120,7 @@ async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> 
 
 def _credentials_in(
     rows: Iterator[Row], state: StateReader, institution: bytes, tip_ms: int
-) -> Iterator[tuple[tuple[bytes, str, bytes | None], Ending]]:
+) -> Iterator[tuple[tuple[bytes, str, bytes | None], ExpiringItem]]:
     """Yield each relevant credential, keyed by subject, kind and holder."""
     for _, key, value in rows:
         if key[:1] != keys.CREDENTIAL:
@@ -132,11 +132,11 @@ def _credentials_in(
         if subject.status != "active" or one.not_after + AHEAD_MS < tip_ms:
             continue  # The subject is inactive, or the credential expired long ago.
         detail = f"{one.kind} {key[1:].hex()} of {subject.kind} {one.subject.hex()}"
-        found = Ending("credential", key[1:].hex(), detail, one.issued_ms, one.not_after)
+        found = ExpiringItem("credential", key[1:].hex(), detail, one.issued_ms, one.not_after)
         yield (one.subject, one.kind, one.holder), found
 
 
-class EndingWatch:
+class ExpiryWatch:
     """Maintains the expiry list of a running node. `institution` is None if it has no wallet."""
 
     def __init__(
@@ -152,11 +152,11 @@ class EndingWatch:
         self._validators = validators
         self._institution = institution
         self._wall_ms = wall_ms
-        self._credentials: list[Ending] | None = None
+        self._credentials: list[ExpiringItem] | None = None
         """None until the first search completes."""
         self._searching = institution is not None
         self._found = asyncio.Event()
-        self._known: list[tuple[Ending, int]] = []
+        self._known: list[tuple[ExpiringItem, int]] = []
         """Each item with the current time of the clock that applies to it."""
 
     def status(self) -> dict[str, Any]:

@@ -30,7 +30,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.consensus.decided_blocks import nothing_held
 from consilium.node.consensus.executor import Executor
 from consilium.node.stores.disk import PROMISE_FOLDER, read_genesis
-from consilium.node.stores.promises import PromiseKeeper, promise_owner
+from consilium.node.stores.promises import VoteLogWriter, promise_owner
 from consilium.runtime.files import (
     alone,
     create_node_key,
@@ -89,7 +89,7 @@ def finish(config: Config) -> None:
     owner = promise_owner(read_genesis(config).chain_id, bytes.fromhex(key))
     made = PromiseStore(promise, owner, create=True)
     try:
-        PromiseKeeper(made).keep(no_promise(int(height)), nothing_held)
+        VoteLogWriter(made).keep(no_promise(int(height)), nothing_held)
     finally:
         made.close()
     sync_folder(config.data_dir)

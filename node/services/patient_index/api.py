@@ -14,7 +14,7 @@ from consilium.client.rpc.patients import Agreed
 from consilium.node.services.patient_index.directory import Line
 
 
-class Question(NamedTuple):
+class SignedLookup(NamedTuple):
     """The authentication of a lookup request: the requester, their key, their time and their signature."""
 
     asker: bytes
@@ -23,7 +23,7 @@ class Question(NamedTuple):
     signature: bytes
 
 
-class FindingDesk(Protocol):
+class PatientDiscovery(Protocol):
     """The patient discovery service."""
 
     async def key(self) -> list[bytes]:
@@ -38,11 +38,11 @@ class FindingDesk(Protocol):
         """
         ...
 
-    async def part(self, question: Question, key: bytes, point: bytes) -> Partial:
+    async def part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
         """Return this institution's partial evaluation of a lookup tag, using the key with that digest."""
         ...
 
-    async def look(self, question: Question, locator: bytes) -> bytes | None:
+    async def look(self, question: SignedLookup, locator: bytes) -> bytes | None:
         """Return the id of the patient registered under a locator, encrypted so that only a holder of the tag can read
         it.
         """
@@ -56,11 +56,11 @@ class FindingDesk(Protocol):
         """Remove all of a patient's identifiers from the index. Only the node's institution may call this."""
         ...
 
-    async def seen(self, question: Question) -> tuple[int, list[Line]]:
+    async def seen(self, question: SignedLookup) -> tuple[int, list[Line]]:
         """Return how many identifiers the requesting patient has in the index, and who looked them up."""
         ...
 
-    async def withdraw(self, question: Question) -> int:
+    async def withdraw(self, question: SignedLookup) -> int:
         """Remove all of the requesting patient's identifiers from the index."""
         ...
 
@@ -68,6 +68,6 @@ class FindingDesk(Protocol):
         """Store a patient's card for the holder of its one-time key."""
         ...
 
-    async def take_card(self, question: Question, place: bytes) -> str | None:
+    async def take_card(self, question: SignedLookup, place: bytes) -> str | None:
         """Return a stored patient card, once only."""
         ...

@@ -28,7 +28,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.node.services.patient_index.api import Question
+from consilium.node.services.patient_index.api import SignedLookup
 from consilium.node.services.patient_index.directory import Directory, Line
 from consilium.node.services.patient_index.key_file import read_deals, write_deals
 from consilium.runtime.clock import NodeClock
@@ -52,8 +52,8 @@ class _Left(NamedTuple):
     taken_by: bytes | None
 
 
-class PatientDesk:
-    """Implements `FindingDesk`.
+class PatientIndexService:
+    """Implements `PatientDiscovery`.
 
     Without a wallet, its methods raise Refused. `questions_per_day` limits each institution's requests of each
     kind.
@@ -81,44 +81,44 @@ class PatientDesk:
         self._cards: dict[bytes, _Left] = {}
 
     async def key(self) -> list[bytes]:
-        """See `FindingDesk`."""
+        """See `PatientDiscovery`."""
         installed = await asyncio.to_thread(self._read_key)
         return [] if installed is None else [codec.encode(deal) for deal in installed.deals]
 
     async def install_key(self, deals: Sequence[bytes], replace: bool) -> None:
-        """See `FindingDesk`."""
+        """See `PatientDiscovery`."""
         decoded = [codec.decode(raw, Deal, DEAL_BYTES_MAX) for raw in deals]
         await asyncio.to_thread(self._install, decoded, replace)
 
-    async def part(self, question: Question, key: bytes, point: bytes) -> Partial:
-        """See `FindingDesk`."""
+    async def part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
+        """See `PatientDiscovery`."""
         return await asyncio.to_thread(self._part, question, key, point)
 
-    async def look(self, question: Question, locator: bytes) -> bytes | None:
-        """See `FindingDesk`."""
+    async def look(self, question: SignedLookup, locator: bytes) -> bytes | None:
+        """See `PatientDiscovery`."""
         return await asyncio.to_thread(self._look, question, locator)
 
     async def register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
-        """See `FindingDesk`."""
+        """See `PatientDiscovery`."""
         await asyncio.to_thread(self._register, patient, locator, sealed, agreed)
 
     async def forget(self, patient: bytes) -> int:
-        """See `FindingDesk`."""
+        """See `PatientDiscovery`."""
         self._own()
         return await asyncio.to_thread(self._directory.forget, patient)
 
-    async def seen(self, question: Question) -> tuple[int, list[Line]]:
-        """See `FindingDesk`."""
+    async def seen(self, question: SignedLookup) -> tuple[int, list[Line]]:
+        """See `PatientDiscovery`."""
         self._require(question, "patients.seen", b"")
         return await asyncio.to_thread(self._seen, question.asker)
 
-    async def withdraw(self, question: Question) -> int:
-        """See `FindingDesk`."""
+    async def withdraw(self, question: SignedLookup) -> int:
+        """See `PatientDiscovery`."""
         self._require(question, "patients.withdraw", b"")
         return await asyncio.to_thread(self._directory.forget, question.asker)
 
     async def leave_card(self, place: bytes, card: str) -> None:
-        """See `FindingDesk`. A patient has one card here at a time."""
+        """See `PatientDiscovery`. A patient has one card here at a time."""
         self._own()
         read, state, now_ms = read_card(card), self._state(), self._clock()
         known = identity.require(state, read.patient)
@@ -133,8 +133,8 @@ class PatientDesk:
             raise Refused("patients.too_many_cards", f"{len(self._cards)} are kept")
         self._cards[place] = _Left(read.patient, card, read.not_after_ms, None)
 
-    async def take_card(self, question: Question, place: bytes) -> str | None:
-        """See `FindingDesk`. Repeating the same request returns the same card, in case a response was lost."""
+    async def take_card(self, question: SignedLookup, place: bytes) -> str | None:
+        """See `PatientDiscovery`. Repeating the same request returns the same card, in case a response was lost."""
         digest, _ = await asyncio.to_thread(self._ask, question, "patients.take", place)
         found = self._cards.get(place)
         if found is None or found.not_after_ms <= self._clock() or found.taken_by not in (None, digest):
@@ -190,7 +190,7 @@ class PatientDesk:
             self._installed = _Installed(deals, key, share)
         return self._installed
 
-    def _part(self, question: Question, key: bytes, point: bytes) -> Partial:
+    def _part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
         installed = self._read_key()
         if installed is None or installed.share is None:
             raise Refused("patients.no_share")
@@ -199,7 +199,7 @@ class PatientDesk:
         self._ask(question, "patients.part", key + point)
         return tagging.make_part(installed.share, installed.key, point)
 
-    def _look(self, question: Question, locator: bytes) -> bytes | None:
+    def _look(self, question: SignedLookup, locator: bytes) -> bytes | None:
         digest, _ = self._ask(question, "patients.look", locator)
         found = self._directory.look(digest, locator)
         if found is None or identity.standing(self._state(), found[0]) is not None:
@@ -222,7 +222,7 @@ class PatientDesk:
     def _seen(self, patient: bytes) -> tuple[int, list[Line]]:
         return self._directory.numbers(patient), self._directory.lines(patient)
 
-    def _ask(self, question: Question, method: str, payload: bytes) -> tuple[bytes, bytes]:
+    def _ask(self, question: SignedLookup, method: str, payload: bytes) -> tuple[bytes, bytes]:
         """Verify and log a member's request. Return its digest and the responsible institution."""
         digest = self._require(question, method, payload)
         institution = institution_of(self._state(), question.asker)
@@ -233,7 +233,7 @@ class PatientDesk:
         )
         return digest, institution
 
-    def _require(self, question: Question, method: str, payload: bytes) -> bytes:
+    def _require(self, question: SignedLookup, method: str, payload: bytes) -> bytes:
         """Verify a request's time, key and signature, and return its digest."""
         wallet, state, now_ms = self._own(), self._state(), self._clock()
         if self._clock.apart_ms(question.time_ms) > QUESTION_AGE_MS_MAX:

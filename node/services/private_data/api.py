@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 from consilium.node.peers.messages import LetterRequest
 
 
-class Given(NamedTuple):
+class FetchResult(NamedTuple):
     """Private data encrypted for the requester.
 
     After a wrong passcode, `sealed` is None and `tries_left` gives the remaining attempts at this node.
@@ -17,14 +17,14 @@ class Given(NamedTuple):
     tries_left: int | None = None
 
 
-class LetterDesk(Protocol):
+class PrivateDataApi(Protocol):
     """The private data service. Both methods raise Refused `letters.*`, `identity.*` and `vault.*`."""
 
     async def leave(self, request: LetterRequest, letter: bytes) -> None:
         """Durably store private data that the request's state object references."""
         ...
 
-    async def fetch(self, request: LetterRequest, reply_to: bytes) -> Given:
+    async def fetch(self, request: LetterRequest, reply_to: bytes) -> FetchResult:
         """Return private data, encrypted for the X25519 key that the request's signature covers.
 
         Also raises `custodian.stale`.

@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
-from consilium.client.custody.quorum_request import Gathering
+from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.ledger.errors import Refused
 from consilium.node.peers.messages import Kind, LetterAnswer, LetterAsk, LetterRequest
 from consilium.node.peers.port import Peers
-from consilium.node.peers.requests import UNSENT, PeerQuestions
-from consilium.node.services.private_data.api import Given, LetterDesk
+from consilium.node.peers.requests import UNSENT, PeerRequests
+from consilium.node.services.private_data.api import FetchResult, PrivateDataApi
 
 KINDS: Final = (Kind.LETTER_ASK, Kind.LETTER_ANSWER)
 PASSES_ON: Final = "letters"
@@ -37,15 +37,15 @@ _TRIES_BYTES: Final = 1
 """The length of a response that holds the number of remaining tries."""
 
 
-class LetterPost:
-    """Implements `LetterDesk` using the local service `own` and the node's peers.
+class PrivateDataForwarder:
+    """Implements `PrivateDataApi` using the local service `own` and the node's peers.
 
     `about` returns a peer's capabilities, and `validators` the validator keys.
     """
 
     def __init__(
         self,
-        own: LetterDesk,
+        own: PrivateDataApi,
         peers: Peers,
         about: Callable[[bytes], str],
         validators: Callable[[], Collection[bytes]],
@@ -54,7 +54,7 @@ class LetterPost:
         self._peers = peers
         self._about = about
         self._validators = validators
-        self._questions = PeerQuestions(
+        self._questions = PeerRequests(
             LetterAsk, LetterAnswer, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
         )
 
@@ -70,8 +70,8 @@ class LetterPost:
         near.sort(key=lambda peer: peer not in validators)
         await self._first(near[:TRIED_MAX], ask, HEAD_START_S)
 
-    async def fetch(self, request: LetterRequest, reply_to: bytes) -> Given:
-        """See `LetterDesk`."""
+    async def fetch(self, request: LetterRequest, reply_to: bytes) -> FetchResult:
+        """See `PrivateDataApi`."""
         return await self._fetch(request, reply_to, far=True)
 
     async def run(self) -> None:
@@ -89,7 +89,7 @@ class LetterPost:
 
     async def _fetch(
         self, request: LetterRequest, reply_to: bytes, *, far: bool, besides: bytes | None = None
-    ) -> Given:
+    ) -> FetchResult:
         """Fetch locally, then from peers, and with `far` also from their peers."""
         try:
             return await self._own.fetch(request, reply_to)
@@ -105,13 +105,13 @@ class LetterPost:
                 )
             if found is None:
                 raise
-            return Given(None, found[0]) if len(found) == _TRIES_BYTES else Given(found)
+            return FetchResult(None, found[0]) if len(found) == _TRIES_BYTES else FetchResult(found)
 
     async def _first(self, peers: Sequence[bytes], ask: LetterAsk, head_start_s: float = 0) -> bytes | None:
         """Ask peers in turn, `head_start_s` apart. Return the first success, or else any wrong-passcode response."""
         left, wrong = list(peers), None
         within_s = 2 * ANSWER_S if ask.far else ANSWER_S
-        async with Gathering[bytes, bytes | None]() as asking:
+        async with ConcurrentRequests[bytes, bytes | None]() as asking:
             while left or asking.waiting:
                 if left:
                     asking.ask(left[0], self._questions.put(left.pop(0), ask, within_s))

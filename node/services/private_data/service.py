@@ -1,4 +1,5 @@
-"""Store and serve private data according to the state objects that reference it (`contracts.kernel.letters`).
+"""Store and serve private data according to the state objects that reference it
+(`contracts.kernel.private_data_kinds`).
 
 Data is accepted once certified state references its digest, and is stored in the vault. It is served to readers
 that the object lists in both the certified and the newest state, after a freshness check. The response is encrypted
@@ -19,7 +20,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from consilium.client.crypto import boxes
-from consilium.client.rpc.letters import (
+from consilium.client.rpc.private_data_calls import (
     CHECK_BYTES,
     THING_LETTER_BYTES_MAX,
     TRIES_MAX,
@@ -29,8 +30,8 @@ from consilium.client.rpc.letters import (
     letter_digest,
     request_digest,
 )
-from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.people import identity
 from consilium.contracts.people.attestation import institution_of
 from consilium.ledger.block import Header
@@ -38,12 +39,12 @@ from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.peers.messages import LetterRequest
-from consilium.node.services.private_data.api import Given
-from consilium.runtime.batch_executor import Rounds, each
+from consilium.node.services.private_data.api import FetchResult
+from consilium.runtime.batch_executor import BatchExecutor, each
 from consilium.runtime.clock import NodeClock
 from consilium.runtime.threads import VAULT
 from consilium.storage.vault.port import EnvelopeStore
-from consilium.storage.vault.private_data import KeptLetter, LetterIndex
+from consilium.storage.vault.private_data import PrivateDataEntry, PrivateDataIndex
 
 CLOCK_MS_MAX: Final = 5 * 60 * 1000
 """The maximum clock difference between the requester and the node."""
@@ -75,9 +76,9 @@ class Ledger(Protocol):
     def certified(self, key: bytes) -> bytes | None: ...
 
 
-class _Left(NamedTuple):
+class _StoreRequest(NamedTuple):
     """Private data to store, with the institution that it is charged to and its bound state object, as in
-    `KeptLetter`.
+    `PrivateDataEntry`.
     """
 
     digest: bytes
@@ -86,7 +87,7 @@ class _Left(NamedTuple):
     thing: bytes
 
 
-class LetterDesk:
+class PrivateDataService:
     """The local private data service.
 
     `kinds` returns the contracts' private data types, `confirm` runs a freshness check, and `next_block` returns
@@ -100,7 +101,7 @@ class LetterDesk:
         ledger: Ledger,
         kinds: Callable[[], Sequence[LetterKind]],
         vault: EnvelopeStore,
-        index: LetterIndex,
+        index: PrivateDataIndex,
         clock: NodeClock,
         confirm: Callable[[], Awaitable[None]],
         next_block: Callable[[], asyncio.Event],
@@ -115,18 +116,20 @@ class LetterDesk:
         self._next_block = next_block
         self._trying = threading.Lock()
         """Serialises passcode checks, because concurrent guesses would all be checked before any was counted."""
-        self._looking = Rounds[Callable[[], Any], Any](LETTERS, "rpc.busy", each)
-        self._keeping = Rounds[_Left, None](VAULT, "rpc.busy", self._keep)
-        self._reading = Rounds[Callable[[], Given], Given](VAULT, "rpc.busy", each, at_once=READ_AT_ONCE)
+        self._looking = BatchExecutor[Callable[[], Any], Any](LETTERS, "rpc.busy", each)
+        self._keeping = BatchExecutor[_StoreRequest, None](VAULT, "rpc.busy", self._keep)
+        self._reading = BatchExecutor[Callable[[], FetchResult], FetchResult](
+            VAULT, "rpc.busy", each, at_once=READ_AT_ONCE
+        )
 
     async def leave(self, request: LetterRequest, letter: bytes) -> None:
         """Durably store private data. Raises Refused `letters.*`, `identity.*`, `vault.*`."""
         if letter_digest(letter) != request.digest:
             raise Refused("letters.damaged", request.digest.hex())
         institution, thing = await self._named(partial(self._sender, request, len(letter)))
-        await self._keeping.ask(_Left(request.digest, letter, institution, thing))
+        await self._keeping.ask(_StoreRequest(request.digest, letter, institution, thing))
 
-    async def fetch(self, request: LetterRequest, reply_to: bytes) -> Given:
+    async def fetch(self, request: LetterRequest, reply_to: bytes) -> FetchResult:
         """Return private data, encrypted for the X25519 key `reply_to`, which the request's signature covers.
 
         Raises Refused `letters.*`, `identity.*`, `vault.*`, `custodian.stale`.
@@ -245,7 +248,7 @@ class LetterDesk:
 
     def _require_here(
         self, request: LetterRequest, reader: bytes, certified: StateReader
-    ) -> tuple[KeptLetter, bool]:
+    ) -> tuple[PrivateDataEntry, bool]:
         """Check that the reader is listed and the data is stored here.
 
         Return its entry and whether a passcode is needed.
@@ -262,14 +265,14 @@ class LetterDesk:
             raise Refused("letters.not_yours", reader.hex())
         return known, not is_free
 
-    def _sealed(self, request: LetterRequest, reader: bytes, reply_to: bytes) -> Given:
+    def _sealed(self, request: LetterRequest, reader: bytes, reply_to: bytes) -> FetchResult:
         letter, is_guarded = self._found(request, reader)
         if is_guarded:
             with self._trying:
                 tries_left = self._tries_left(request, letter)
             if tries_left is not None:
-                return Given(None, tries_left)
-        return Given(boxes.seal_to(reply_to, letter))
+                return FetchResult(None, tries_left)
+        return FetchResult(boxes.seal_to(reply_to, letter))
 
     def _found(self, request: LetterRequest, reader: bytes) -> tuple[bytes, bool]:
         """Return the data, and whether this reader needs a passcode."""
@@ -289,7 +292,7 @@ class LetterDesk:
             return None
         return max(0, TRIES_MAX - self._index.wrong_answers(request.digest, said))
 
-    def _keep(self, left: Sequence[_Left]) -> list[Refused | None]:
+    def _keep(self, left: Sequence[_StoreRequest]) -> list[Refused | None]:
         """Store several items in one write. If the vault rejects it, retry them individually."""
         answers = each([partial(self._noted, one) for one in left])
         new = [one for one in answers if isinstance(one, tuple)]
@@ -302,14 +305,16 @@ class LetterDesk:
                 return [answer for one in left for answer in self._keep([one])]
         return [one if isinstance(one, Refused) else None for one in answers]
 
-    def _noted(self, left: _Left) -> tuple[bytes, bytes] | None:
+    def _noted(self, left: _StoreRequest) -> tuple[bytes, bytes] | None:
         """Index an item and return its vault entry, or None if the vault already has it."""
         known = self._index.find(left.digest)
         if known is not None and self._vault.has(known.envelope):
             return None
         envelope, kept = in_vault(left.letter)
         # If the vault write then fails, the index entry remains until a retry repairs it or the sweep removes it.
-        self._index.add(left.digest, KeptLetter(envelope, left.institution, len(left.letter), left.thing))
+        self._index.add(
+            left.digest, PrivateDataEntry(envelope, left.institution, len(left.letter), left.thing)
+        )
         return envelope, kept
 
     def _time_ms(self) -> int:

@@ -13,12 +13,12 @@ from typing import Final, Protocol
 
 import structlog
 
-from consilium.contracts.kernel.letters import LetterKind
+from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.port import EnvelopeStore
-from consilium.storage.vault.private_data import LetterIndex
+from consilium.storage.vault.private_data import PrivateDataIndex
 
 PAUSE_S: Final = 60.0
 PAUSE_FACTOR: Final = 100
@@ -36,7 +36,7 @@ class Chain(Protocol):
         ...
 
 
-class LetterSweep:
+class PrivateDataSweep:
     """The private data garbage collector.
 
     It runs only while `current` is true, because an older state may not yet reference the data in a restored vault.
@@ -49,7 +49,7 @@ class LetterSweep:
         time_ms: Callable[[], int],
         kinds: Callable[[], Sequence[LetterKind]],
         vault: EnvelopeStore,
-        index: LetterIndex,
+        index: PrivateDataIndex,
         current: Callable[[], bool],
     ) -> None:
         self._chain = chain

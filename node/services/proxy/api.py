@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class CallDesk(Protocol):
+class CallForwarder(Protocol):
     """Forwards encrypted calls to institutions."""
 
     async def ask(self, institution: bytes, sealed: bytes) -> bytes:

@@ -1,6 +1,6 @@
 """Forward encrypted calls to their institutions, and answer those for this one.
 
-A browser knows one node, and encrypts its calls to other institutions (`client.rpc.sealed_calls`). This node sees
+A browser knows one node, and encrypts its calls to other institutions (`client.rpc.encrypted_calls`). This node sees
 their recipient, timing and size and could drop them, but cannot read or change them. If the target is not a peer,
 as is usual for observers, a validator forwards the call.
 
@@ -19,7 +19,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.validators import Validator
 from consilium.node.peers.messages import CallAnswer, CallAsk, Kind
 from consilium.node.peers.port import Peers
-from consilium.node.peers.requests import UNSENT, PeerQuestions
+from consilium.node.peers.requests import UNSENT, PeerRequests
 
 KINDS: Final = (Kind.CALL_ASK, Kind.CALL_ANSWER)
 PASSES_ON: Final = "calls"
@@ -63,13 +63,13 @@ class InstitutionCalls:
         self._peers = peers
         self._about = about
         self._validators = validators
-        self._questions = PeerQuestions(
+        self._questions = PeerRequests(
             CallAsk, CallAnswer, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
         )
         self._waiting: Counter[bytes] = Counter()
 
     async def ask(self, institution: bytes, sealed: bytes) -> bytes:
-        """See `api.CallDesk`."""
+        """See `api.CallForwarder`."""
         total = self._waiting.total()
         if total >= WAITING_MAX or self._waiting[institution] >= WAITING_PER_INSTITUTION_MAX:
             raise Refused("rpc.busy", f"{total} calls to institutions are outstanding")

@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 from consilium.client.rpc import Committed
 
 
-class HomeAct(NamedTuple):
+class RelayedOperation(NamedTuple):
     """An operation to relay. Its encoded body includes the signature by `key`."""
 
     operation: str
@@ -16,10 +16,10 @@ class HomeAct(NamedTuple):
     body: bytes
 
 
-class CarryingDesk(Protocol):
+class RelayApi(Protocol):
     """Submits relayed operations."""
 
-    async def carry(self, chain_id: bytes, acts: Sequence[HomeAct]) -> Committed:
+    async def carry(self, chain_id: bytes, acts: Sequence[RelayedOperation]) -> Committed:
         """Submit signed operations in order as one transaction of the institution, and return once it is certified.
 
         The call is idempotent. Raises Refused `carrying.*`, `carried.*`, `genesis.wrong_network`, `rpc.busy`,

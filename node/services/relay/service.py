@@ -35,8 +35,8 @@ from consilium.ledger.transaction import (
     transaction_id,
 )
 from consilium.node.consensus.executor import Executor
-from consilium.node.mempool.submitter import Entrance
-from consilium.node.services.relay.api import HomeAct
+from consilium.node.mempool.submitter import TransactionAdmission
+from consilium.node.services.relay.api import RelayedOperation
 from consilium.runtime.rate_limit import RateLimiter
 from consilium.runtime.retry import RetryLater
 from consilium.runtime.threads import Bulkhead
@@ -60,13 +60,13 @@ CARRYING: Final = "carrying"
 _REQUEST: Final = Tag("consilium/carrying/1")
 
 
-class Ledger(Entrance, Protocol):
+class Ledger(TransactionAdmission, Protocol):
     """Admits transactions and looks up their outcomes."""
 
     async def transaction(self, transaction: bytes) -> Committed: ...
 
 
-class CarryingDesk:
+class RelayService:
     """The relay service, which is disabled without a wallet. `rules` returns the active contracts."""
 
     def __init__(
@@ -95,8 +95,8 @@ class CarryingDesk:
         self._undecided: OrderedDict[bytes, Verified[Transaction]] = OrderedDict()
         """Submitted transactions whose outcome has not been returned yet, by request digest."""
 
-    async def carry(self, chain_id: bytes, acts: Sequence[HomeAct]) -> Committed:
-        """See `api.CarryingDesk`."""
+    async def carry(self, chain_id: bytes, acts: Sequence[RelayedOperation]) -> Committed:
+        """See `api.RelayApi`."""
         if self._wallet is None:
             raise Refused("carrying.off", self._why_off)
         if chain_id != self._executor.store.chain_id:
@@ -156,7 +156,7 @@ class CarryingDesk:
 
     # Blocking helpers
 
-    def _require_good(self, acts: Sequence[HomeAct]) -> None:
+    def _require_good(self, acts: Sequence[RelayedOperation]) -> None:
         """Check that each operation may be relayed, is validly signed for this institution, and has not expired."""
         rules, chain_id = self._rules(), self._executor.store.chain_id
         now_ms = self._now_ms()

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 
-class Asked(NamedTuple):
+class SignalingRequest(NamedTuple):
     """A signed, timestamped request from one participant in a channel.
 
     `thing` is the channel's state key, and `passed_on` is whether another node relayed the request.
@@ -19,7 +19,7 @@ class Asked(NamedTuple):
     passed_on: bool = False
 
 
-class Said(NamedTuple):
+class SignalingMessage(NamedTuple):
     """A signaling message, with its sender's timestamp and signature."""
 
     time_ms: int
@@ -27,10 +27,10 @@ class Said(NamedTuple):
     signature: bytes
 
 
-class Heard(NamedTuple):
+class PollResult(NamedTuple):
     """Signaling messages in time order, and the delay in milliseconds before polling again."""
 
-    texts: Sequence[Said]
+    texts: Sequence[SignalingMessage]
     again_ms: int
 
 
@@ -44,10 +44,10 @@ class Relays(NamedTuple):
     only: bool
 
 
-class RoomDesk(Protocol):
+class SignalingApi(Protocol):
     """The signaling service. All methods raise Refused `rooms.*`, `rpc.busy`."""
 
-    async def say(self, asked: Asked, text: bytes) -> int | None:
+    async def say(self, asked: SignalingRequest, text: bytes) -> int | None:
         """Store a message for the other participant.
 
         Resending is idempotent. If the sender has a newer message, this one is dropped and the newer one's time is
@@ -55,10 +55,10 @@ class RoomDesk(Protocol):
         """
         ...
 
-    async def hear(self, asked: Asked, after_ms: int) -> Heard:
+    async def hear(self, asked: SignalingRequest, after_ms: int) -> PollResult:
         """Long-poll for the other participant's messages after `after_ms`. Relayed requests return immediately."""
         ...
 
-    async def relays(self, asked: Asked) -> Relays:
+    async def relays(self, asked: SignalingRequest) -> Relays:
         """Return the TURN servers for participants that cannot connect directly."""
         ...

@@ -1,7 +1,8 @@
 """Host signaling channels, in which the two participants of a state object exchange short messages.
 
 Messages are kept only in memory, so a client that gets no reply resends. The state object defines the participants'
-keys and when the channel is open (`contracts.kernel.rooms`). Each message is delivered with its signature, so the
+keys and when the channel is open (`contracts.kernel.signaling_kinds`). Each message is delivered with its
+signature, so the
 node can drop messages but not change them.
 
 Each participant's oldest messages are evicted at the limit. Closed or idle channels are evicted when space is
@@ -16,12 +17,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from consilium.client.rpc.rooms import HEAR, RELAYS, SAY, TIME_BYTES, call_digest
-from consilium.contracts.kernel.rooms import Room, RoomKind
+from consilium.client.rpc.signaling_calls import HEAR, RELAYS, SAY, TIME_BYTES, call_digest
+from consilium.contracts.kernel.signaling_kinds import Room, RoomKind
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.node.services.signaling.api import Asked, Heard, Relays, Said
+from consilium.node.services.signaling.api import PollResult, Relays, SignalingMessage, SignalingRequest
 from consilium.node.services.signaling.relays import RelayServers
 from consilium.runtime.clock import NodeClock
 from consilium.runtime.threads import Bulkhead
@@ -50,17 +51,17 @@ ROOMS: Final = "rooms"
 class _Side:
     """One participant's stored messages and waiting polls."""
 
-    texts: deque[Said] = field(default_factory=deque)
+    texts: deque[SignalingMessage] = field(default_factory=deque)
     size: int = 0
     listeners: deque[asyncio.Event] = field(default_factory=deque)
 
-    def add(self, said: Said) -> None:
+    def add(self, said: SignalingMessage) -> None:
         self.texts.append(said)
         self.size += len(said.text)
         while len(self.texts) > TEXTS_MAX or self.size > TEXTS_BYTES_MAX:
             self.size -= len(self.texts.popleft().text)
 
-    def after(self, time_ms: int) -> list[Said]:
+    def after(self, time_ms: int) -> list[SignalingMessage]:
         return [one for one in self.texts if one.time_ms > time_ms]
 
     def wake(self) -> None:
@@ -82,7 +83,7 @@ class _Open:
         return not any(side.listeners for side in self.sides)
 
 
-class RoomDesk:
+class SignalingService:
     """The signaling service.
 
     `own` is this node's institution, and `is_first` is whether this node hosts that institution's channels. `kinds`
@@ -112,11 +113,11 @@ class RoomDesk:
         self._rooms: dict[bytes, _Open] = {}
         self._threads = Bulkhead(ROOMS, "rpc.busy")
 
-    async def say(self, asked: Asked, text: bytes) -> int | None:
-        """See `api.RoomDesk`."""
+    async def say(self, asked: SignalingRequest, text: bytes) -> int | None:
+        """See `api.SignalingApi`."""
         room, side = await self._threads.run(self._entered, asked, SAY, text)
         here = self._open(asked.thing, room)
-        own, said = here.sides[side], Said(asked.time_ms, text, asked.signature)
+        own, said = here.sides[side], SignalingMessage(asked.time_ms, text, asked.signature)
         if said in own.texts:
             return None
         if own.texts and said.time_ms <= own.texts[-1].time_ms:
@@ -126,8 +127,8 @@ class RoomDesk:
         here.sides[1 - side].wake()
         return None
 
-    async def hear(self, asked: Asked, after_ms: int) -> Heard:
-        """See `api.RoomDesk`."""
+    async def hear(self, asked: SignalingRequest, after_ms: int) -> PollResult:
+        """See `api.SignalingApi`."""
         payload = after_ms.to_bytes(TIME_BYTES, "big")
         room, side = await self._threads.run(self._entered, asked, HEAR, payload)
         here = self._open(asked.thing, room)
@@ -136,12 +137,12 @@ class RoomDesk:
         is_through = not asked.passed_on and not other.after(after_ms) and await _waited(own.listeners)
         found = other.after(after_ms)
         if found or is_through:
-            return Heard(found, 0)
+            return PollResult(found, 0)
         is_lively = asyncio.get_running_loop().time() - here.said_s < LIVELY_S
-        return Heard([], LIVELY_AGAIN_MS if is_lively else AGAIN_MS)
+        return PollResult([], LIVELY_AGAIN_MS if is_lively else AGAIN_MS)
 
-    async def relays(self, asked: Asked) -> Relays:
-        """See `api.RoomDesk`."""
+    async def relays(self, asked: SignalingRequest) -> Relays:
+        """See `api.SignalingApi`."""
         room, _ = await self._threads.run(self._entered, asked, RELAYS, b"")
         return await self._threads.run(self._relays.given, self._clock(), room.until_ms)
 
@@ -168,7 +169,7 @@ class RoomDesk:
         for thing in over:
             del self._rooms[thing]
 
-    def _entered(self, asked: Asked, method: str, payload: bytes) -> tuple[Room, int]:
+    def _entered(self, asked: SignalingRequest, method: str, payload: bytes) -> tuple[Room, int]:
         """Verify a request, and return its channel and participant index. Blocks on disk I/O."""
         now_ms = self._clock()
         if self._clock.apart_ms(asked.time_ms) > CLOCK_MS_MAX:

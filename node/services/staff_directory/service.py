@@ -13,7 +13,7 @@ from collections import OrderedDict
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from consilium.client.rpc.staff_names import Question, SignedNames, StaffName, names_digest
+from consilium.client.rpc.staff_names import SignedNames, StaffName, StaffNamesRequest, names_digest
 from consilium.client.wallet import Wallet
 from consilium.config.staff_names import StaffNames
 from consilium.contracts.access import accounting, emergency
@@ -70,7 +70,7 @@ class _Acted:
     who: set[bytes] = field(default_factory=set)
 
 
-class StaffDesk:
+class StaffDirectory:
     """The staff directory service. `readings` is the local read log. Methods block on disk I/O, so use a thread."""
 
     def __init__(
@@ -92,7 +92,7 @@ class StaffDesk:
         self._acted: OrderedDict[bytes, _Acted] = OrderedDict()
         self._lock = threading.Lock()
 
-    def names(self, asked: Question) -> SignedNames:
+    def names(self, asked: StaffNamesRequest) -> SignedNames:
         """Return the signed names that the requester may see. Raises Refused `staff.bad_question`, `identity.*`."""
         state, institution = self._chain.state, self._wallet.identity
         digest = asked.digest(self._chain_id, institution)
@@ -106,7 +106,7 @@ class StaffDesk:
         signing = self._wallet.signing
         return SignedNames(institution, found, signing.public, signing.sign(names_digest(digest, found)))
 
-    def _require_signed(self, asked: Question, digest: Digest, state: StateReader) -> None:
+    def _require_signed(self, asked: StaffNamesRequest, digest: Digest, state: StateReader) -> None:
         now_ms = self._clock()
         if self._clock.apart_ms(asked.asked_ms) > CLOCK_MS_MAX:
             raise Refused(
@@ -123,7 +123,7 @@ class StaffDesk:
         own = self._wallet.identity
         return known is not None and known.kind == identity.PRACTITIONER and known.sponsor == own
 
-    def _who_acted(self, asked: Question, state: StateReader) -> set[bytes]:
+    def _who_acted(self, asked: StaffNamesRequest, state: StateReader) -> set[bytes]:
         now_ms = self._clock()
         speaks_for = [
             one

@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 from consilium import applications, sdk
 from consilium.appkit import contract_digests, discovery, plugins
 from consilium.cli import main
-from consilium.cli.inspect import reading, shapes
+from consilium.cli.inspect import decoder, shapes
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from tests.copying import PROJECT, program_with, released
@@ -105,10 +105,10 @@ def test_the_help_index_does_not_hide_a_plugin(notary, monkeypatch):
 
 
 def test_inspect_names_the_fields_of_a_plugin(notary, monkeypatch):
-    monkeypatch.setattr(reading, "shapes", cache(shapes.shapes.__wrapped__))
-    (kind,), _ = reading.shapes().operations["notary.register"]
+    monkeypatch.setattr(decoder, "shapes", cache(shapes.shapes.__wrapped__))
+    (kind,), _ = decoder.shapes().operations["notary.register"]
     body = codec.encode(sdk.notary.Register(bytes(32)))
-    assert reading.named(kind, body) == {"digest": "00" * 32}
+    assert decoder.named(kind, body) == {"digest": "00" * 32}
 
 
 def test_a_manifest_lists_several_contract_versions(notary):

@@ -29,7 +29,7 @@ from consilium.client.operations.consent import representation as representing
 from consilium.client.operations.records import epochs, records as recording
 from consilium.client.operations.records.records import Imported
 from consilium.client.wallet import Wallet
-from consilium.ingest.intake import Taken
+from consilium.ingest.intake import FileImportResult
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
@@ -154,10 +154,10 @@ async def test_files_that_were_imported_before_a_refusal_are_named(
 
         async def require_importable(self, file: Any, again: bool) -> None: ...
 
-        async def take(self, file: Any, progress: object, again: bool) -> Taken:
+        async def take(self, file: Any, progress: object, again: bool) -> FileImportResult:
             if file.path.name == "bad.json":
                 raise Refused("quota.member_full")
-            return Taken(file.path, done, 0, (b"c" * 16,))
+            return FileImportResult(file.path, done, 0, (b"c" * 16,))
 
     monkeypatch.setattr(import_run, "Intake", Intake)
     monkeypatch.setattr(import_run, "custodians", no_custodians)
@@ -195,8 +195,8 @@ async def test_what_was_imported_before_stops_no_other_file(
             if file.path.name.startswith("old"):
                 raise Refused("records.imported_before", "as bundle 12")
 
-        async def take(self, file: Any, progress: object, again: bool) -> Taken:
-            return Taken(file.path, done, 0, ())
+        async def take(self, file: Any, progress: object, again: bool) -> FileImportResult:
+            return FileImportResult(file.path, done, 0, ())
 
     monkeypatch.setattr(import_run, "Intake", Intake)
     monkeypatch.setattr(import_run, "custodians", no_custodians)

@@ -15,7 +15,7 @@ import pytest
 from consilium.client.crypto import boxes, envelope, group, records, release, sharing, tag_keys, tagging
 from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.documents import share_link
-from consilium.client.rpc.letters import letter_digest
+from consilium.client.rpc.private_data_calls import letter_digest
 from consilium.client.wallet import (
     cards,
     file as wallet,
@@ -58,7 +58,7 @@ def make_sealing() -> dict[str, Any]:
         "digest": record.digest.hex(),
         "envelope": record.envelope.hex(),
         "key": codec.encode(key).hex(),
-        "parcels": [parcel.hex() for parcel in sharing.seal_parcels(secret, key, recipients)],
+        "parcels": [parcel.hex() for parcel in sharing.encrypt_key_shares(secret, key, recipients)],
         "partials": [codec.encode(partial).hex() for partial in partials],
         "payload": PAYLOAD.hex(),
         "reader_secret": reader.secret.hex(),
@@ -92,7 +92,7 @@ def make_guest_link() -> dict[str, Any]:
     shared = share_link.Shared(b"\xc7" * 32, b"\xc4" * 16, places, own.label, "Petra")
     patient = boxes.box_key_of(b"\xc5" * 32)
     answer, guest = share_link.answer_of(own.secret, own.passcode), wallet.Wallet.of_root(shared.root)
-    door = share_link.door_of(own.secret).public
+    door = share_link.link_key_of(own.secret).public
     letter = share_link.seal(own, shared, patient.public)
     return {
         "answer": answer.hex(),
@@ -140,7 +140,7 @@ def key_of(sealed: dict[str, Any]) -> sharing.CompartmentKey:
 def test_the_golden_envelope_has_its_seals(sealed: dict[str, Any]) -> None:
     raw, context = bytes.fromhex(sealed["envelope"]), context_of(sealed)
     assert envelope.envelope_digest(raw).hex() == sealed["digest"]
-    assert envelope.seals_of(raw, context).anchor.hex() == sealed["anchor"]
+    assert envelope.envelope_digests_of(raw, context).anchor.hex() == sealed["anchor"]
     head = envelope.parse(raw)
     assert envelope.assemble(codec.encode(head.head), bytes(head.stream)) == raw
 
@@ -168,7 +168,7 @@ def test_the_golden_parcels_open_and_make_partials(sealed: dict[str, Any]) -> No
     pairs = [boxes.box_key_of(raw) for raw in unhex(sealed["custodian_secrets"])]
     known = [codec.decode(raw, release.Partial, 200) for raw in unhex(sealed["partials"])]
     for place, (parcel, pair) in enumerate(zip(unhex(sealed["parcels"]), pairs, strict=True)):
-        opened = sharing.open_parcel(parcel, pair, key, place + 1)
+        opened = sharing.decrypt_key_share(parcel, pair, key, place + 1)
         assert opened.share == secret.shares[place]
         made = release.make_partial(opened, head, context)
         assert (made.index, made.point) == (known[place].index, known[place].point)
@@ -232,7 +232,7 @@ def make_tags() -> dict[str, Any]:
         "key": codec.encode(key).hex(),
         "number": number.hex(),
         "parts": [codec.encode(part).hex() for part in parts],
-        "place": cards.place_of("0123-4567-89AN").hex(),
+        "place": cards.one_time_key_hash("0123-4567-89AN").hex(),
         "roots": [by_name[one].root.hex() for one in plan.members],
         "tag": tagging.finish(asked, key, parts, "patients").hex(),
     }
@@ -249,8 +249,8 @@ def test_golden_deals_make_the_key_and_the_parts_a_tag() -> None:
     assert number == official_number("gb-nhs", "9434765919").encoded
     point = group.multiply(factor, group.hash_to_point(tagging._POINT, number))
     parts = [codec.decode(raw, release.Partial, 200) for raw in unhex(kept["parts"])]
-    assert all(tagging.part_is_sound(part, key, point) for part in parts)
-    asked = tagging.Blinded(point, number, factor)
+    assert all(tagging.part_is_valid(part, key, point) for part in parts)
+    asked = tagging.BlindedRequest(point, number, factor)
     assert tagging.finish(asked, key, parts[1:], "patients").hex() == kept["tag"]
 
 
@@ -259,7 +259,7 @@ def test_the_golden_card_is_read() -> None:
     card = cards.read_card(kept["card"])
     assert card.not_after_ms == 1_800_000_000_000
     assert card.is_signed_by(bytes.fromhex(kept["card_key"]), b"\xc1" * 32, bytes(16))
-    assert cards.place_of("0123-4567-89AN").hex() == kept["place"]
+    assert cards.one_time_key_hash("0123-4567-89AN").hex() == kept["place"]
 
 
 def test_derivations_do_not_move() -> None:

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from consilium.config import reload
 from consilium.config.loader import Config, load_config
-from consilium.config.reload import Reloads
+from consilium.config.reload import ConfigReloader
 from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.memory.chain import until
 
@@ -29,7 +29,7 @@ async def test_peers_and_logs_are_taken_and_the_rest_is_named(
     async def take(fresh: Config) -> None:
         taken.append(fresh)
 
-    reloads = Reloads(load_config(path, {}))
+    reloads = ConfigReloader(load_config(path, {}))
     with capture_logs() as lines:
         task = asyncio.create_task(reloads.run(take))
         text = path.read_text()

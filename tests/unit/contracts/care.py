@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consilium.client.rpc.letters import letter_digest
+from consilium.client.rpc.private_data_calls import letter_digest
 from consilium.contracts.access import (
     delegation,
     emergency,

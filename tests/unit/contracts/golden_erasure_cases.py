@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from consilium.contracts.erasure import (
-    forgetting,
-    retention,
-)
+from consilium.contracts.erasure import erasure_types, retention
 from consilium.contracts.erasure.erasure import CONTEST_MS
 from consilium.contracts.kernel.classes import (
     HIV,
@@ -29,9 +26,9 @@ def erasing(
     records: list[bytes] | None = None,
     compartment: bytes | None = None,
     epoch: int | None = None,
-    basis: forgetting.ErasureBasis = "consent-withdrawn",
-) -> forgetting.RequestErasure:
-    return forgetting.RequestErasure(erasure(label), patient.id, records, compartment, epoch, basis)
+    basis: erasure_types.ErasureBasis = "consent-withdrawn",
+) -> erasure_types.RequestErasure:
+    return erasure_types.RequestErasure(erasure(label), patient.id, records, compartment, epoch, basis)
 
 
 def erasure(label: str = "e") -> bytes:
@@ -58,7 +55,7 @@ PLACE = w.compartment_of(PETRA)
 def _when_due(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     sender, _ = by(NORTH, ORDERED, (NORTH, RECORD), (NORTH, ORDERED))(world)
     world.time_ms += CONTEST_MS
-    return sender, forgetting.CarryOutErasure(erasure())
+    return sender, erasure_types.CarryOutErasure(erasure())
 
 
 CASES: dict[str, list[Case]] = {
@@ -118,43 +115,46 @@ CASES: dict[str, list[Case]] = {
     "erasure.contest": [
         (
             "by the patient",
-            by(PETRA, forgetting.ContestErasure(erasure()), (NORTH, RECORD), (NORTH, ORDERED)),
+            by(PETRA, erasure_types.ContestErasure(erasure()), (NORTH, RECORD), (NORTH, ORDERED)),
         ),
         (
             "by another",
-            by(PAUL, forgetting.ContestErasure(erasure()), (NORTH, RECORD), (NORTH, ORDERED)),
+            by(PAUL, erasure_types.ContestErasure(erasure()), (NORTH, RECORD), (NORTH, ORDERED)),
         ),
-        ("one that is done", by(PETRA, forgetting.ContestErasure(erasure()), (NORTH, RECORD), (PETRA, ONE))),
+        (
+            "one that is done",
+            by(PETRA, erasure_types.ContestErasure(erasure()), (NORTH, RECORD), (PETRA, ONE)),
+        ),
     ],
     "erasure.carry_out": [
         ("when it is due", _when_due),
-        ("too early", by(NORTH, forgetting.CarryOutErasure(erasure()), (NORTH, RECORD), (NORTH, ORDERED))),
+        ("too early", by(NORTH, erasure_types.CarryOutErasure(erasure()), (NORTH, RECORD), (NORTH, ORDERED))),
         (
             "a contested one",
             by(
                 NORTH,
-                forgetting.CarryOutErasure(erasure()),
+                erasure_types.CarryOutErasure(erasure()),
                 (NORTH, RECORD),
                 (NORTH, ORDERED),
-                (PETRA, forgetting.ContestErasure(erasure())),
+                (PETRA, erasure_types.ContestErasure(erasure())),
             ),
         ),
     ],
     "erasure.attest": [
-        ("the only holder", by(NORTH, forgetting.AttestErasure(erasure()), (NORTH, RECORD), (PETRA, ONE))),
+        ("the only holder", by(NORTH, erasure_types.AttestErasure(erasure()), (NORTH, RECORD), (PETRA, ONE))),
         (
             "one of two",
-            by(NORTH, forgetting.AttestErasure(erasure()), (SOUTH, RECORD), (PETRA, ONE)),
+            by(NORTH, erasure_types.AttestErasure(erasure()), (SOUTH, RECORD), (PETRA, ONE)),
         ),
-        ("no holder", by(SOUTH, forgetting.AttestErasure(erasure()), (NORTH, RECORD), (PETRA, ONE))),
+        ("no holder", by(SOUTH, erasure_types.AttestErasure(erasure()), (NORTH, RECORD), (PETRA, ONE))),
         (
             "a second time",
             by(
                 NORTH,
-                forgetting.AttestErasure(erasure()),
+                erasure_types.AttestErasure(erasure()),
                 (NORTH, RECORD),
                 (PETRA, ONE),
-                (NORTH, forgetting.AttestErasure(erasure())),
+                (NORTH, erasure_types.AttestErasure(erasure())),
             ),
         ),
     ],

@@ -15,10 +15,7 @@ from consilium.contracts.access import (
 )
 from consilium.contracts.erasure import retention
 from consilium.contracts.erasure.erasure import EPOCHS_PER_ERASURE_MAX
-from consilium.contracts.erasure.forgetting import (
-    ErasureVerdict,
-    RequestErasure,
-)
+from consilium.contracts.erasure.erasure_types import ErasureVerdict, RequestErasure
 from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.network import ballot
 from consilium.contracts.records import records, rekeying as rekeyed

@@ -36,7 +36,7 @@ from consilium.contracts.access import (
 )
 from consilium.contracts.access.emergency import Declare
 from consilium.contracts.erasure import retention
-from consilium.contracts.erasure.forgetting import RequestErasure
+from consilium.contracts.erasure.erasure_types import RequestErasure
 from consilium.contracts.network import ballot
 from consilium.contracts.people import (
     credentials,

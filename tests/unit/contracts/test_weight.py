@@ -28,7 +28,7 @@ from consilium.contracts.access.disclosures import (
     AttestReleases,
 )
 from consilium.contracts.erasure import erasure
-from consilium.contracts.erasure.forgetting import RECORDS_PER_ERASURE_MAX
+from consilium.contracts.erasure.erasure_types import RECORDS_PER_ERASURE_MAX
 from consilium.contracts.kernel import weights
 from consilium.contracts.kernel.classes import CLASSES
 from consilium.contracts.people import teams

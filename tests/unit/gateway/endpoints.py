@@ -20,11 +20,11 @@ from aiohttp import web
 
 from consilium.client.session import Session
 from consilium.gateway.app.server import routes_of
-from consilium.gateway.charts.assembly import Written, arrange
+from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
-from consilium.gateway.rest.reads import Accepted
+from consilium.gateway.rest.reads import PendingWriteReader
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ledger.errors import Refused
 
@@ -43,10 +43,10 @@ def record_id(*of: object) -> bytes:
     return hashlib.sha256(repr(of).encode()).digest()[:16]
 
 
-def written_of(bundle: bytes, author: bytes = HOSPITAL, at_ms: int = RECORDED_MS) -> list[Written]:
+def written_of(bundle: bytes, author: bytes = HOSPITAL, at_ms: int = RECORDED_MS) -> list[ChartRecord]:
     """The records of a bundle, as if an institution had recorded it."""
     return [
-        Written(
+        ChartRecord(
             record=record_id(author, at_ms, number),
             author=author,
             recorded_ms=at_ms,
@@ -59,10 +59,10 @@ def written_of(bundle: bytes, author: bytes = HOSPITAL, at_ms: int = RECORDED_MS
     ]
 
 
-def chart_of(*bundles: bytes | Sequence[Written], patient: bytes = PATIENT) -> OpenChart:
+def chart_of(*bundles: bytes | Sequence[ChartRecord], patient: bytes = PATIENT) -> OpenChart:
     """An open chart with all of them, read by CLINIC; bundles are HOSPITAL's."""
     found = [one for given in bundles for one in (written_of(given) if isinstance(given, bytes) else given)]
-    arranged = arrange(CHAIN, patient, CLINIC, found)
+    arranged = assemble_chart(CHAIN, patient, CLINIC, found)
     return OpenChart(patient, arranged.entries, UNTIL_MS, arranged.older)
 
 
@@ -78,9 +78,9 @@ class FakeAskers:
     """One token, one asker: change `one` to try another."""
 
     def __init__(self) -> None:
-        self.one = Asker(cast(Session, FakeSession()))
+        self.one = FhirRequester(cast(Session, FakeSession()))
 
-    async def asker(self, token: str) -> Asker:
+    async def asker(self, token: str) -> FhirRequester:
         if token != TOKEN:
             raise Refused("gateway.unauthorised", "nobody has this token")
         return self.one
@@ -93,17 +93,17 @@ class FakeCharts:
         self.by_patient = {one.patient: one for one in charts}
         self.open_now: list[bytes] = []
 
-    async def open(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         if patient not in self.by_patient or asker.patient not in (None, patient):
             raise Refused("gateway.denied")
         if patient not in self.open_now:
             self.open_now.insert(0, patient)
         return self.by_patient[patient]
 
-    async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         return [await self.open(asker, one) for one in patients if one in self.by_patient]
 
-    def opened(self, asker: Asker) -> list[OpenChart]:
+    def opened(self, asker: FhirRequester) -> list[OpenChart]:
         return [self.by_patient[one] for one in self.open_now]
 
 
@@ -142,7 +142,7 @@ Parts = Callable[[FakeAskers, FakeCharts], Iterable[web.RouteDef]]
 
 @asynccontextmanager
 async def served(
-    charts: FakeCharts, parts: Parts = lambda askers, charts: (), fresh: Accepted | None = None
+    charts: FakeCharts, parts: Parts = lambda askers, charts: (), fresh: PendingWriteReader | None = None
 ) -> AsyncIterator[FhirEndpoint]:
     """The endpoint on a port of this machine."""
     askers = FakeAskers()

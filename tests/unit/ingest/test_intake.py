@@ -17,7 +17,7 @@ from consilium.client.wallet import KeptCompartment, Wallet
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.ingest import intake
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.patient_matching import Word
+from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.validation.bundle import PatientKey, parse_bundle
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import verify_transaction
@@ -179,7 +179,7 @@ def _intake(care: MemoryNetwork, folder: Path, wallet: Wallet | None = None, by:
         care.harness.wallets[by],
         Account(theirs),
         IntakeJournal(folder / f"journal-{by}"),
-        word=Word(theirs.identity),
+        word=OperatorChoice(theirs.identity),
     )
 
 
@@ -388,9 +388,9 @@ async def test_who_knows_the_id_alone_delivers_and_is_told_how_readers_see_it(
         rpc,
         care.rpc.service.genesis,
         care.harness.wallets[0],
-        intake.AccountElsewhere(ada.identity),
+        intake.ExternalAccount(ada.identity),
         IntakeJournal(tmp_path / "laboratory"),
-        word=Word(ada.identity),
+        word=OperatorChoice(ada.identity),
     )
     file = _checked(tmp_path, "b.json", generate_labelled(3).raw)
     await laboratory.require_importable(file)

@@ -14,7 +14,7 @@ from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.config.loader import load_config
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.classification.table import extended_table
-from consilium.ingest.intake_classifier import Classing
+from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.bundle import Bundle, parse_bundle
@@ -77,7 +77,7 @@ def order(code: str, identifier: str) -> dict:
     }
 
 
-async def names(classing: Classing, patient: bytes, given: Bundle) -> list[tuple[str, ...]]:
+async def names(classing: ImportClassifier, patient: bytes, given: Bundle) -> list[tuple[str, ...]]:
     return [found.names for found in (await classing.prepare(given, patient)).classified[1:]]
 
 
@@ -86,14 +86,14 @@ async def test_a_result_has_the_class_of_an_order_that_was_imported_earlier(
 ) -> None:
     journal = IntakeJournal(tmp_path / "journal")
     first = bundle(order("75622-1", "hiv-7"), order("718-7", "blood-7"))
-    prepared = await Classing(care.north, journal).prepare(first, PETRA)
-    await Classing(care.north, journal).note(first, PETRA, prepared)
+    prepared = await ImportClassifier(care.north, journal).prepare(first, PETRA)
+    await ImportClassifier(care.north, journal).note(first, PETRA, prepared)
     second = bundle(
         observation(basedOn=[{"reference": "ServiceRequest/hiv-7"}]),
         observation(basedOn=[{"reference": "https://hospital.example/fhir/ServiceRequest/hiv-7/_history/2"}]),
         observation(basedOn=[{"reference": "ServiceRequest/blood-7"}]),
     )
-    again = Classing(care.north, journal)
+    again = ImportClassifier(care.north, journal)
     assert await names(again, PETRA, second) == [("hiv",), ("hiv",), ("general",)]
     # Another patient's order may have the same name in another system's export.
     assert await names(again, PAULA, second) == [("general",)] * 3
@@ -120,17 +120,17 @@ async def test_a_part_2_credential_makes_all_that_its_holder_writes_about_substa
         lee = await staff(care.south, "lee")
         given = bundle(observation(performer=[{"reference": "Practitioner/lee"}]), _practitioner("lee", lee))
         general, sensitive = ("general",), ("substance-use",)
-        assert await names(Classing(care.south, journal), PETRA, given) == [general, general]
+        assert await names(ImportClassifier(care.south, journal), PETRA, given) == [general, general]
         await credentials.issue(care.north, lee.identity, "part2", later(care))
         await care.catch_up()
-        assert await names(Classing(care.south, journal), PETRA, given) == [sensitive, general]
+        assert await names(ImportClassifier(care.south, journal), PETRA, given) == [sensitive, general]
         mine, _ = await credentials.issue(care.north, care.south.identity, "part2", later(care))
         await care.catch_up()
-        assert await names(Classing(care.south, journal), PETRA, bundle(observation())) == [sensitive]
+        assert await names(ImportClassifier(care.south, journal), PETRA, bundle(observation())) == [sensitive]
         await care.tick()
         await credentials.revoke(care.north, mine)
         await care.tick()
-        assert await names(Classing(care.south, journal), PETRA, bundle(observation())) == [general]
+        assert await names(ImportClassifier(care.south, journal), PETRA, bundle(observation())) == [general]
 
 
 def _practitioner(identifier: str, who: Wallet) -> dict:
@@ -141,7 +141,7 @@ def _practitioner(identifier: str, who: Wallet) -> dict:
 
 async def test_the_institutions_table_counts(care: MemoryNetwork, tmp_path: Path) -> None:
     own = extended_table(json.dumps({"version": 1, "codes": {LOCAL: {"genetics": ["X1"]}}}).encode())
-    classing = Classing(care.north, IntakeJournal(tmp_path / "journal"), own)
+    classing = ImportClassifier(care.north, IntakeJournal(tmp_path / "journal"), own)
     assert await names(classing, PETRA, bundle(observation())) == [("genetics",)]
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from consilium.client.rpc.answers import (
+from consilium.client.rpc.results import (
     AccountingRow,
     Committed,
     EventAt,
@@ -28,15 +28,15 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event, ReceiptLeaf
 from consilium.ledger.genesis import Genesis, genesis_block
 from consilium.ledger.validators import Validator
-from consilium.node.custody.emergency.api import EmergencyDesk
+from consilium.node.custody.emergency.api import EmergencyService
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import (
     AccountingPage,
-    Settled,
+    SubmitOutcome,
 )
 from consilium.node.rpc.server import RpcServer
-from consilium.node.services.patient_index.api import FindingDesk
-from consilium.node.services.private_data.api import LetterDesk
+from consilium.node.services.patient_index.api import PatientDiscovery
+from consilium.node.services.private_data.api import PrivateDataApi
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 TOKEN = "0123456789abcdef" * 4
@@ -90,9 +90,9 @@ class FakeNode:
     open_subscriptions: int = 0
 
     genesis: Genesis = GENESIS
-    desk: EmergencyDesk = None  # type: ignore[assignment]
-    patients: FindingDesk = None  # type: ignore[assignment]
-    letters: LetterDesk = None  # type: ignore[assignment]
+    desk: EmergencyService = None  # type: ignore[assignment]
+    patients: PatientDiscovery = None  # type: ignore[assignment]
+    letters: PrivateDataApi = None  # type: ignore[assignment]
 
     def commit(self, found: EventAt) -> None:
         self.events_log.append(found)
@@ -131,10 +131,12 @@ class FakeNode:
                 raise Refused("rpc.timeout", "not committed in time") from None
         return self._committed(transaction, certified)
 
-    async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[Settled]:
+    async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[SubmitOutcome]:
         answers = [self._submit(raw) for raw in transactions]
         return [
-            Settled(one, None if one.id is None or one.code is not None else self._committed(one.id, False))
+            SubmitOutcome(
+                one, None if one.id is None or one.code is not None else self._committed(one.id, False)
+            )
             for one in answers
         ]
 

@@ -14,7 +14,7 @@ from consilium.client.crypto.sharing import CompartmentSecret
 from consilium.contracts.access import summaries
 from consilium.ledger.crypto import SigningKey
 from consilium.node.custody.emergency.api import Signer
-from consilium.node.custody.emergency.summaries import SummaryDesk
+from consilium.node.custody.emergency.summaries import SummaryService
 from consilium.runtime.clock import NodeClock
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, PETRA, SOUTH, Actor, ContractHarness, some
@@ -70,11 +70,11 @@ class Ward:
         body = summaries.PlaceSummary(summarising.SUMMARY, PETRA.id, KEY, sealed.anchor, sealed.digest)
         self.world.ok(PETRA, body)
 
-    def opened(self) -> SummaryDesk:
+    def opened(self) -> SummaryService:
         """The desk, as after a start."""
         wallet: Any = Keys(SOUTH.key, SOUTH.id)
         tip: Any = lambda: Tip(self.world.height, self.world.time_ms)  # noqa: E731
-        return SummaryDesk(
+        return SummaryService(
             folder=self.folder,
             wallet=wallet,
             chain_id=self.world.chain_id,

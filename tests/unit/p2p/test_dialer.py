@@ -20,10 +20,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault
 from consilium.p2p import tls
-from consilium.p2p.absences import Absences
 from consilium.p2p.dialer import SHUT_OUT, Dialer
 from consilium.p2p.frame import Lane
 from consilium.p2p.handshake import Verdict, welcome
+from consilium.p2p.outage_log import OutageLog
 from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.tls import Credentials
 from tests.unit import names
@@ -189,7 +189,7 @@ async def test_a_peer_that_hangs_up_is_one_thing_however_its_end_arrives(
 ) -> None:
     heard: list[object] = []
 
-    class Heard(Absences):
+    class Heard(OutageLog):
         def unreached(self, event: str, key: bytes, **about: object) -> None:
             heard.append(about["error"])
 

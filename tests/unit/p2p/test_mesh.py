@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from consilium.ledger.errors import PeerFault, Refused
-from consilium.p2p.connection import ABOUT_CHARS_MAX, heard
+from consilium.p2p.connection import ABOUT_CHARS_MAX, sanitise_about
 from consilium.p2p.frame import CHUNK_BYTES_MAX, HEADER_BYTES, Chunker, Lane, Message
 from consilium.p2p.mesh import MESSAGES_PER_TURN_MAX, Address, Mesh, MeshPolicy
 from consilium.p2p.peer import BURST_MESSAGES
@@ -446,9 +446,9 @@ async def test_a_peer_need_not_tell_anything(net: Any) -> None:
 
 
 def test_what_is_no_printable_text_is_not_heard() -> None:
-    assert heard("rules=1") == "rules=1"
-    assert heard("\x1b[31m") == heard("Spital Zürich") == ""
-    assert len(heard("x" * 2_000)) == ABOUT_CHARS_MAX
+    assert sanitise_about("rules=1") == "rules=1"
+    assert sanitise_about("\x1b[31m") == sanitise_about("Spital Zürich") == ""
+    assert len(sanitise_about("x" * 2_000)) == ABOUT_CHARS_MAX
 
 
 async def test_nodes_meet_over_ipv6_and_ipv4_at_one_port(net: Any) -> None:

@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from consilium.ledger.errors import Refused
-from consilium.runtime.batch_executor import Rounds, each
+from consilium.runtime.batch_executor import BatchExecutor, each
 
 
 @pytest.mark.integration
@@ -20,7 +20,7 @@ async def test_what_comes_meanwhile_goes_together_and_one_refusal_is_nobody_else
         rounds.append(list(questions))
         return [Refused("rpc.busy", "odd") if one % 2 else 10 * one for one in questions]
 
-    asking = Rounds("rounds tried", "rpc.busy", work)
+    asking = BatchExecutor("rounds tried", "rpc.busy", work)
     first = asyncio.create_task(asking.ask(0))
     await asyncio.sleep(0)
     others = [asyncio.create_task(asking.ask(number)) for number in (1, 2, 3, 4)]
@@ -44,7 +44,7 @@ async def test_a_fault_reaches_all_of_its_round_and_not_the_next():
     def broken():
         raise ZeroDivisionError
 
-    asking = Rounds("rounds tried", "rpc.busy", work)
+    asking = BatchExecutor("rounds tried", "rpc.busy", work)
     with pytest.raises(ZeroDivisionError):
         await asking.ask(broken)
     assert await asking.ask(lambda: 1) == 1

@@ -11,22 +11,22 @@ from consilium.runtime.display_names import (
     NAME_CHARS_MAX,
     SHOWN_DIGITS_MIN,
     TYPED_DIGITS_MIN,
-    Known,
-    Names,
-    Unresolved,
-    cleaned,
-    likeness,
+    KnownName,
+    NameIndex,
+    UnresolvedName,
     may_be_known,
+    sanitise_name,
+    visual_skeleton,
 )
 
-ANNA = Known(bytes.fromhex("9f3e4c21" + "00" * 12), "St. Anna", "its card")
-BERT = Known(bytes.fromhex("9f3e4c22" + "00" * 12), "Sankt Bert", "its card")
-PATIENT = Known(bytes.fromhex("5b0c0000" + "11" * 12))
-NAMES = Names([ANNA, BERT, PATIENT])
+ANNA = KnownName(bytes.fromhex("9f3e4c21" + "00" * 12), "St. Anna", "its card")
+BERT = KnownName(bytes.fromhex("9f3e4c22" + "00" * 12), "Sankt Bert", "its card")
+PATIENT = KnownName(bytes.fromhex("5b0c0000" + "11" * 12))
+NAMES = NameIndex([ANNA, BERT, PATIENT])
 
 
-def found(names: Names, text: str, size: int = 16) -> list[Known]:
-    with pytest.raises(Unresolved) as nobody:
+def found(names: NameIndex, text: str, size: int = 16) -> list[KnownName]:
+    with pytest.raises(UnresolvedName) as nobody:
         names.resolve(text, size)
     return list(nobody.value.found)
 
@@ -43,10 +43,10 @@ def test_what_fits_two_means_nobody() -> None:
 
 
 def test_first_digits_can_come_to_fit_two() -> None:
-    names = Names([ANNA])
+    names = NameIndex([ANNA])
     shown = names.short(ANNA.id)
     assert (shown, names.resolve(shown, 16)) == ("9f3e4c21", ANNA)
-    later = Known(bytes.fromhex("9f3e4c21ff" + "00" * 11))
+    later = KnownName(bytes.fromhex("9f3e4c21ff" + "00" * 11))
     names.add(later)
     assert found(names, shown) == [ANNA, later]
     assert (names.short(ANNA.id), names.short(later.id)) == ("9f3e4c210", "9f3e4c21f")
@@ -56,8 +56,8 @@ def test_first_digits_can_come_to_fit_two() -> None:
     "called", ["St. Anna", "ST ANNA", "St. \u0410nna", "St.\u200b Anna", "\u202eSt. Anna", "St. Ann\u00e1"]
 )
 def test_an_impostor_is_noticed_whatever_letters_it_takes(called: str) -> None:
-    impostor = Known(b"\x01" * 16, called)
-    names = Names([ANNA, impostor])
+    impostor = KnownName(b"\x01" * 16, called)
+    names = NameIndex([ANNA, impostor])
     assert found(names, "St. Anna") == [ANNA, impostor]
     assert names.namesakes(ANNA) == [impostor]
     assert names.called(ANNA.id) == "St. Anna (9f3e4c21)"
@@ -65,21 +65,21 @@ def test_an_impostor_is_noticed_whatever_letters_it_takes(called: str) -> None:
 
 
 def test_the_name_that_the_user_gave_wins_and_others_are_named() -> None:
-    own = Known(b"\x02" * 16, "St. Anna", "you", is_own=True)
-    names = Names([own, ANNA])
+    own = KnownName(b"\x02" * 16, "St. Anna", "you", is_own=True)
+    names = NameIndex([own, ANNA])
     assert names.resolve("st. anna", 16) == own
     assert names.namesakes(own) == [ANNA]
-    assert found(Names([own, Known(b"\x03" * 16, "St Anna", "you", is_own=True)]), "St. Anna") != []
+    assert found(NameIndex([own, KnownName(b"\x03" * 16, "St Anna", "you", is_own=True)]), "St. Anna") != []
 
 
 def test_a_name_that_only_its_bearer_says_is_marked() -> None:
-    assert Names([Known(b"\x01" * 16, "Charité")]).called(b"\x01" * 16) == "Charité?"
+    assert NameIndex([KnownName(b"\x01" * 16, "Charité")]).called(b"\x01" * 16) == "Charité?"
     assert NAMES.called(ANNA.id) == "St. Anna"
     assert NAMES.called(PATIENT.id) == ""
 
 
 def test_the_nearest_names_are_suggested() -> None:
-    with pytest.raises(Unresolved) as nobody:
+    with pytest.raises(UnresolvedName) as nobody:
         NAMES.resolve("St. Ana", 16)
     assert nobody.value.near == ["St. Anna"]
 
@@ -101,17 +101,17 @@ def test_the_nearest_names_are_suggested() -> None:
     ],
 )
 def test_a_name_is_cleaned(text: str, shown: str) -> None:
-    assert cleaned(text) == shown
+    assert sanitise_name(text) == shown
 
 
 @given(st.text(max_size=200))
 def test_a_cleaned_name_is_one_short_line_that_stays_as_it_is(text: str) -> None:
-    name = cleaned(text)
+    name = sanitise_name(text)
     assert len(name) <= NAME_CHARS_MAX
     assert not any(unicodedata.category(one)[0] == "C" for one in name)
     assert name.isprintable()
-    assert cleaned(name) == name
-    assert likeness(name) == likeness(text)
+    assert sanitise_name(name) == name
+    assert visual_skeleton(name) == visual_skeleton(text)
 
 
 IDS = st.lists(
@@ -123,7 +123,7 @@ IDS = st.lists(
 def test_digits_mean_what_is_known_or_nothing(ids: list[bytes], digits: str, size: int) -> None:
     """The same as looking at all of them one by one."""
     fitting = {one for one in ids if len(one) == size and one.hex().startswith(digits)}
-    names = Names(map(Known, ids))
+    names = NameIndex(map(KnownName, ids))
     if len(digits) >= TYPED_DIGITS_MIN and len(fitting) == 1:
         assert {names.resolve(digits, size).id} == fitting
     else:
@@ -134,17 +134,17 @@ def test_digits_mean_what_is_known_or_nothing(ids: list[bytes], digits: str, siz
 
 @given(st.lists(st.tuples(st.binary(min_size=16, max_size=16), st.text(max_size=12))), st.text(max_size=40))
 def test_nothing_that_is_typed_means_what_is_not_known(known: list[tuple[bytes, str]], text: str) -> None:
-    names = Names(Known(one, name) for one, name in known)
+    names = NameIndex(KnownName(one, name) for one, name in known)
     try:
         found = [names.resolve(text, 16)]
-    except Unresolved as nobody:
+    except UnresolvedName as nobody:
         found = list(nobody.found)
     assert {one.id for one in found} <= set(dict(known))
 
 
 @given(st.lists(st.integers(0, 40).map(lambda end: bytes(15) + bytes([end])), min_size=1))
 def test_what_is_shown_in_short_can_be_typed(ids: list[bytes]) -> None:
-    names = Names(map(Known, ids))
+    names = NameIndex(map(KnownName, ids))
     for one in ids:
         assert len(names.short(one)) >= SHOWN_DIGITS_MIN
         if len(names.short(one)) < 32:

@@ -72,7 +72,7 @@ async def test_what_is_stuck_beside_agreement_keeps_no_threads_of_others(
     go_on = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *given: go_on.wait(TIMEOUT_S))
     loop = asyncio.get_running_loop()
-    shared = threads.PartedThreads()
+    shared = threads.ComponentExecutor()
     loop.set_default_executor(shared)
     stuck = [asyncio.ensure_future(loop.getaddrinfo("node.example", 1)) for _ in range(50)]
     with threads.own_threads("replication"):
@@ -90,7 +90,7 @@ async def test_what_is_stuck_beside_agreement_keeps_no_threads_of_others(
 async def test_so_many_wait_for_a_thing_and_no_more() -> None:
     go_on = threading.Event()
     loop = asyncio.get_running_loop()
-    loop.set_default_executor(threads.PartedThreads())
+    loop.set_default_executor(threads.ComponentExecutor())
     with threads.own_threads("replication"):
         stuck = [loop.run_in_executor(None, go_on.wait, TIMEOUT_S) for _ in range(threads.OWN_WAITING_MAX)]
         with pytest.raises(BlockingIOError):  # the threads may have taken some of them

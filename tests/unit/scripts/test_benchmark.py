@@ -108,8 +108,8 @@ def test_what_a_process_uses_counts_for_who_started_it() -> None:
 
 def glance(
     at_s: float, cpu_s: dict[int, float], series: probe.Series, own_cpu_s: float = 0.0
-) -> probe.Glance:
-    return probe.Glance(
+) -> probe.ClusterSample:
+    return probe.ClusterSample(
         at_s,
         cpu_s,
         dict.fromkeys(cpu_s, 3 * 2**20),

@@ -95,8 +95,8 @@ async def test_overload_offers_a_multiple_of_the_peak_of_its_own_round(monkeypat
 
 
 def test_a_window_counts_only_what_took_effect() -> None:
-    begun = probe.Glance(10.0, {0: 1.0, 1: 2.0}, {}, {}, {}, 0.0)
-    ended = probe.Glance(12.0, {0: 1.1, 1: 2.3}, {}, {0: 2**20, 1: 2**21}, {}, 0.0)
+    begun = probe.ClusterSample(10.0, {0: 1.0, 1: 2.0}, {}, {}, {}, 0.0)
+    ended = probe.ClusterSample(12.0, {0: 1.1, 1: 2.3}, {}, {0: 2**20, 1: 2**21}, {}, 0.0)
     tally = Tally([Answered(10.0, 10.5, 110, 0), Answered(11.0, 11.001, 0, 16)], failed=10)
     assert steady.figures(begun, ended, tally, 1_000) == {
         "keys": 1_300,

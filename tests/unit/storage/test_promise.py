@@ -18,10 +18,10 @@ from consilium.storage.promise import (
     PROPOSAL_SLOTS,
     RING_SLOTS,
     SLOT_BYTES,
-    Kept,
     MemoryPromises,
     Promises,
     PromiseStore,
+    SavedVotes,
 )
 
 OWNER = b"o" * 32
@@ -40,7 +40,7 @@ def reopened(store: PromiseStore) -> PromiseStore:
     return PromiseStore(store.folder, OWNER)
 
 
-def read_back(folder: Path) -> Kept:
+def read_back(folder: Path) -> SavedVotes:
     store = PromiseStore(folder, OWNER)
     try:
         return store.load()
@@ -66,15 +66,15 @@ def flip(file: Path, at: int) -> None:
 
 
 def test_nothing_is_promised_at_first(store: PromiseStore) -> None:
-    assert store.load() == Kept(None, {})
-    assert reopened(store).load() == Kept(None, {})
+    assert store.load() == SavedVotes(None, {})
+    assert reopened(store).load() == SavedVotes(None, {})
 
 
 def test_the_last_save_comes_back(store: PromiseStore) -> None:
     for number in range(3 * RING_SLOTS):
         store.save(b"votes %d" % number)
         store = reopened(store)
-        assert store.load() == Kept(b"votes %d" % number, {})
+        assert store.load() == SavedVotes(b"votes %d" % number, {})
 
 
 steps = st.lists(
@@ -121,7 +121,7 @@ def test_the_votes_bring_their_proposals(store: PromiseStore) -> None:
         store.keep(name_of(number), proposal_of(number))
         store.save(b"votes", [name_of(number), *([name_of(number - 1)] if number else [])])
     store = reopened(store)
-    assert store.load() == Kept(b"votes", {name_of(n): proposal_of(n) for n in (7, 8)})
+    assert store.load() == SavedVotes(b"votes", {name_of(n): proposal_of(n) for n in (7, 8)})
     assert store.holds(name_of(8))
     assert not store.holds(name_of(1))
     # Two more may be kept ahead of their votes, and displace nothing that the votes name.
@@ -238,7 +238,7 @@ def test_a_proposal_that_is_named_must_be_whole(store: PromiseStore) -> None:
     }
     whole = files[1].read_bytes()
     flip(files[2], 200)  # kept ahead, not named: no matter
-    assert read_back(store.folder) == Kept(b"votes", {name_of(1): proposal_of(1)})
+    assert read_back(store.folder) == SavedVotes(b"votes", {name_of(1): proposal_of(1)})
     for at in (0, 10, 45, 60, 100, len(whole) - 1):
         flip(files[1], at)
         assert refusal(lambda: read_back(store.folder)) == "promise.corrupt"
@@ -280,7 +280,7 @@ def test_a_cut_off_proposal_is_written_anew(store: PromiseStore) -> None:
     assert not store.holds(name_of(1))
     store.keep(name_of(1), proposal_of(1))
     store.save(b"more", [name_of(1)])
-    assert reopened(store).load() == Kept(b"more", {name_of(1): proposal_of(1)})
+    assert reopened(store).load() == SavedVotes(b"more", {name_of(1): proposal_of(1)})
 
 
 def test_after_a_restart_too_the_oldest_proposal_makes_room(store: PromiseStore) -> None:
@@ -406,7 +406,7 @@ def test_a_folder_is_made_with_those_above_it_or_an_empty_one_is_used_and_others
     empty = tmp_path / "empty"
     empty.mkdir()
     PromiseStore(empty, OWNER, create=True).close()
-    assert read_back(empty) == Kept(None, {})
+    assert read_back(empty) == SavedVotes(None, {})
 
 
 def test_proposals_stay_on_the_disk(store: PromiseStore) -> None:

@@ -12,7 +12,7 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.storage import releases, schema
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.releases import ReleaseJournal, ReleaseKey, ReleaseNote, Untold
+from consilium.storage.releases import PendingRelease, ReleaseJournal, ReleaseKey, ReleaseNote
 
 A, B = ReleaseKey(b"a" * 32, 0, 0), ReleaseKey(b"b" * 32, 255, 119)
 
@@ -25,20 +25,20 @@ def test_a_note_is_durable_on_return_and_comes_back_after_a_crash() -> None:
     store = MemoryKV()
     journal = ReleaseJournal(store)
     journal.note([noted(A, 0, 2), noted(B, 7)])
-    assert journal.untold(9) == [Untold(A, 3, 2, 5), Untold(B, 3, 1, 5)]
+    assert journal.untold(9) == [PendingRelease(A, 3, 2, 5), PendingRelease(B, 3, 1, 5)]
     again = ReleaseJournal(store.crash())
     assert again.untold(9) == journal.untold(9)
     assert again.waiting == 2
-    assert again.untold(1) == [Untold(A, 3, 2, 5)]
+    assert again.untold(1) == [PendingRelease(A, 3, 2, 5)]
 
 
 def test_records_that_come_again_count_once_and_keep_their_time() -> None:
     journal = ReleaseJournal(MemoryKV())
     journal.note([noted(A, 0, 1, at=5)])
     journal.note([noted(A, 1, at=8)])
-    assert journal.untold(9) == [Untold(A, 3, 2, 5)]
+    assert journal.untold(9) == [PendingRelease(A, 3, 2, 5)]
     journal.note([noted(A, 1, 9, at=8)])
-    assert journal.untold(9) == [Untold(A, 3, 3, 8)]
+    assert journal.untold(9) == [PendingRelease(A, 3, 3, 8)]
 
 
 def test_how_long_the_oldest_waits() -> None:
@@ -49,7 +49,7 @@ def test_how_long_the_oldest_waits() -> None:
     journal.note([noted(B, 0, at=40)])  # by a clock that was set back
     assert journal.waiting_since_ms == 40
     journal.note([noted(A, 1, at=90)])  # one more record of it: the first still waits
-    journal.told([Untold(B, 3, 1, 40)])
+    journal.told([PendingRelease(B, 3, 1, 40)])
     assert journal.waiting_since_ms == 50
     assert ReleaseJournal(store.crash()).waiting_since_ms is not None
     journal.told(journal.untold(9))
@@ -64,7 +64,7 @@ def test_what_is_told_waits_no_more_until_there_is_more_of_it() -> None:
     told = journal.untold(9)
     journal.note([noted(A, 1)])
     journal.told(told)
-    assert journal.untold(9) == [Untold(A, 3, 2, 5)]
+    assert journal.untold(9) == [PendingRelease(A, 3, 2, 5)]
     journal.told(journal.untold(9))
     assert (journal.waiting, journal.untold(9)) == (0, [])
     journal.told(told)  # a late answer takes nothing back
@@ -93,7 +93,7 @@ def test_the_rows_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     journal.note([noted(A, 0)])
     with pytest.raises(Refused, match=r"custodian\.untold"):
         journal.note([noted(A, 1), noted(B, 0)])
-    assert journal.untold(9) == [Untold(A, 3, 1, 5)]
+    assert journal.untold(9) == [PendingRelease(A, 3, 1, 5)]
     journal.note([noted(A, 1)])
     journal.told(journal.untold(9))
     journal.forget(10**9)
@@ -110,7 +110,7 @@ def test_a_place_beyond_the_last_is_a_mistake() -> None:
     with pytest.raises(ValueError, match="once"):
         journal.note([noted(A, 0), noted(A, 1)])
     journal.note([noted(A, releases.PLACES_MAX - 1)])
-    assert journal.untold(1) == [Untold(A, 3, 1, 5)]
+    assert journal.untold(1) == [PendingRelease(A, 3, 1, 5)]
 
 
 def test_nothing_to_note_writes_nothing() -> None:
@@ -134,7 +134,7 @@ def test_on_a_real_disk(tmp_path: Path) -> None:
     store.close()
     store = LevelKV(tmp_path / "shares")
     try:
-        assert ReleaseJournal(store).untold(1) == [Untold(A, 3, 1_366, 5)]
+        assert ReleaseJournal(store).untold(1) == [PendingRelease(A, 3, 1_366, 5)]
     finally:
         store.close()
 

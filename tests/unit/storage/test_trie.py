@@ -15,10 +15,10 @@ from consilium.ledger.trie import prove_hash, root_hash_of
 from consilium.ledger.trie_parts import build
 from consilium.storage import schema, trie as trie_module
 from consilium.storage.bucket_ring import RING_BYTES_MAX, BucketRing
+from consilium.storage.dirty_branches import DirtyBranches, DirtySnapshot
 from consilium.storage.kv import MemoryKV
 from consilium.storage.state import NODE_CACHE_BYTES, StateStore
 from consilium.storage.trie import OLD_BUCKETS_PER_COMMIT
-from consilium.storage.waiting import Waiting, WaitingBranches
 from tests.compiled_path import in_python, needs_compiled
 
 HEIGHTS = 90
@@ -144,7 +144,7 @@ def test_a_start_finds_what_waited() -> None:
 
 
 def test_too_many_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consilium.storage.waiting.WAITING_BRANCHES_MAX", 5)
+    monkeypatch.setattr("consilium.storage.dirty_branches.WAITING_BRANCHES_MAX", 5)
     made = History(4)
     made.add(800, deleted=0)
     for count in (3, 700, 2, 300):
@@ -155,7 +155,7 @@ def test_too_many_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_branch_has_the_turn_that_the_first_release_gave_it() -> None:
     """Or one could wait for longer than a start looks back, across an upgrade."""
     places = [b"\x00", b"\x01\x30", b"\x02\x35", b"\x03\x36\x70", b"\x04\x37\x71", b"\x05\x37\x72\x10"]
-    waiting = WaitingBranches(schema.BRANCH_HEIGHTS_MAX, Waiting(63, dict.fromkeys(places, b"branch")))
+    waiting = DirtyBranches(schema.BRANCH_HEIGHTS_MAX, DirtySnapshot(63, dict.fromkeys(places, b"branch")))
     written = {}
     for height in range(64, 128):
         written |= dict.fromkeys(waiting.due(height, {}), height)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from consilium.applications.visit.model import booking_note
 from consilium.applications.visit.model.booking_note import Letter
-from consilium.applications.visit.model.booking_token import Slip
-from consilium.applications.visit.model.session_key import desk_of
+from consilium.applications.visit.model.booking_token import BookingToken
+from consilium.applications.visit.model.session_key import derive_session_key
 from consilium.client.wallet import Wallet, recovery_words
 from tests.web.conftest import (
     node_program as node_program,
@@ -17,7 +17,7 @@ from tests.web.conftest import (
     web_packages as web_packages,
 )
 
-SLIP = Slip(bytes(range(16)))
+SLIP = BookingToken(bytes(range(16)))
 WROTE = Letter("Ada Büyükşehir", "1969-03-01", "+49 30 1234", "Knie tut weh 🦵", bytes(range(16, 32)))
 
 
@@ -39,7 +39,7 @@ def test_slips_letters_and_desks(run_node: Callable[..., str], web_packages: Non
     told = json.loads(run_node(script, given=json.dumps(given)))
     assert told["slip"] == [SLIP.code, SLIP.visit.hex(), SLIP.signing.public.hex()]
     assert told["earns"] == [SLIP.signing.public.hex(), None]
-    assert told["desk"] == desk_of(dora, chain, offer).public.hex()
+    assert told["desk"] == derive_session_key(dora, chain, offer).public.hex()
     assert told["opened"] == wrote
     sealed = bytes.fromhex(told["sealed"])
     assert len(sealed) == len(booking_note.seal(WROTE, SLIP, clinic.encryption.public))

@@ -8,7 +8,7 @@ from typing import Any
 import typer
 from typer.testing import CliRunner
 
-from consilium.appkit.cli.commands import Commands, group, when_asked_for
+from consilium.appkit.cli.commands import Commands, deferred_group, group
 from consilium.appkit.cli.inputs import duration, hexadecimal
 
 
@@ -48,7 +48,7 @@ def test_a_group_is_loaded_when_it_is_asked_for() -> None:
 
     class Root(Commands):
         def __init__(self, *, commands: Any, **settings: Any) -> None:
-            super().__init__(commands={"small": when_asked_for("small", "Of one command.", load)}, **settings)
+            super().__init__(commands={"small": deferred_group("small", "Of one command.", load)}, **settings)
 
     root = typer.Typer(cls=Root, callback=lambda: None)
     assert "Of one command." in CliRunner().invoke(root, ["--help"]).stdout

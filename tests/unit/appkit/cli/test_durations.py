@@ -32,7 +32,9 @@ class Asked:
 
 
 async def until(asked: Asked, text: str) -> int:
-    given = await durations.counted(cast("Session", asked), {"until": time_from_now(text), "other": 5})
+    given = await durations.resolve_durations(
+        cast("Session", asked), {"until": time_from_now(text), "other": 5}
+    )
     assert given["other"] == 5
     assert type(given["until"]) is int
     return int(given["until"])
@@ -47,7 +49,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_a_duration_counts_from_block_time_whatever_this_computer_says() -> None:
     asked = Asked(BLOCK_MS + MINUTE_MS // 2, own_ms=BLOCK_MS + DAY_MS)
     assert await until(asked, "30d") == BLOCK_MS + 30 * DAY_MS
-    assert await durations.desk_time(cast("Session", asked)) == BLOCK_MS + MINUTE_MS // 2
+    assert await durations.quorum_clock_time(cast("Session", asked)) == BLOCK_MS + MINUTE_MS // 2
 
 
 @pytest.mark.parametrize("apart_ms", [8 * 60 * MINUTE_MS, -8 * 60 * MINUTE_MS])

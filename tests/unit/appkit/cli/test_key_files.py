@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 import typer
 
-from consilium.appkit.cli.key_files import unless_refused, write_secrets
+from consilium.appkit.cli.key_files import remove_if_rejected, write_secrets
 from consilium.appkit.cli.output import reporting
 from consilium.client.session import RefusedByLedger
 from consilium.ledger.errors import Refused
 
 
 def act(folder: Path, error: BaseException | None, contents: dict[str, bytes]) -> None:
-    with reporting(True) as report, unless_refused(report, {"folder": str(folder)}) as written:
+    with reporting(True) as report, remove_if_rejected(report, {"folder": str(folder)}) as written:
         written += write_secrets(folder, contents)
         if error is not None:
             raise error

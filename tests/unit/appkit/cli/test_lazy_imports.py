@@ -9,7 +9,7 @@ from consilium.appkit.cli import lazy_imports
 
 
 def test_a_context_trusts_the_system_from_its_first_connection_on() -> None:
-    with lazy_imports.quickly():
+    with lazy_imports.fast_imports():
         context = ssl.create_default_context()
         assert not gc.isenabled()
     assert gc.isenabled()

@@ -23,7 +23,7 @@ from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import GENESIS_VERSION, Genesis
 from consilium.ledger.validators import Validator
-from consilium.runtime.display_names import Known
+from consilium.runtime.display_names import KnownName
 
 INSTITUTION = Wallet.create("institution")
 GENESIS = Genesis(GENESIS_VERSION, "test", 1, [Validator(INSTITUTION.signing.public, bytes(16))], [])
@@ -34,7 +34,7 @@ DIGEST = b"\xd4" * 32
 class Hospital:
     """A node that knows others by name."""
 
-    def __init__(self, *known: Known) -> None:
+    def __init__(self, *known: KnownName) -> None:
         self.known = known
 
     def find(self, text: str) -> Hospital:
@@ -42,7 +42,7 @@ class Hospital:
             raise Refused("config.missing", text)
         return self
 
-    def acquaintances(self) -> Sequence[Known]:
+    def acquaintances(self) -> Sequence[KnownName]:
         return self.known
 
     @asynccontextmanager
@@ -53,7 +53,7 @@ class Hospital:
         return INSTITUTION
 
 
-KNOWN = (Known(ANNA, "St. Anna", "its card"), Known(BERT, "Bert"))
+KNOWN = (KnownName(ANNA, "St. Anna", "its card"), KnownName(BERT, "Bert"))
 app = group()
 
 
@@ -94,7 +94,7 @@ def book(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> AddressBook:
     return AddressBook(tmp_path / "names")
 
 
-def run(*arguments: str, known: Sequence[Known] = KNOWN, node: str = "here", **given: Any) -> Any:
+def run(*arguments: str, known: Sequence[KnownName] = KNOWN, node: str = "here", **given: Any) -> Any:
     return CliRunner().invoke(app, [*arguments, "--node", node], obj=Hospital(*known).find, **given)
 
 
@@ -150,14 +150,14 @@ def test_whoever_is_there_is_asked() -> None:
 def test_an_own_name_needs_no_more_unless_another_has_it(book: AddressBook) -> None:
     book.call(OTHER, "Dr Lee")
     assert run("sign", "Dr Lee").exit_code == 0
-    impostor = Known(BERT, "Dr. L\u0435e")
+    impostor = KnownName(BERT, "Dr. L\u0435e")
     done = run("sign", "Dr Lee", known=[impostor])
     assert "others have the same name: b2b2b2b2" in done.stderr
     assert done.exit_code == 2
 
 
 def test_two_with_one_name_are_told_apart_by_their_ids() -> None:
-    done = run("sign", "St. Anna", "--yes", known=[*KNOWN, Known(OTHER, "ST ANNA")])
+    done = run("sign", "St. Anna", "--yes", known=[*KNOWN, KnownName(OTHER, "ST ANNA")])
     assert (done.exit_code, "cli.ambiguous" in done.stderr) == (2, True)
     assert (
         "a1a1a1a1 (St. Anna, vouched for by its card), c3c3c3c3 (ST ANNA, vouched for by nobody)"

@@ -11,7 +11,7 @@ import pytest
 
 from consilium.appkit.cli.output import Report
 from consilium.cli.consent import commands, fhir_files
-from consilium.cli.consent.conditions import Asked, _asked
+from consilium.cli.consent.conditions import ConsentRestrictions, _parse_restrictions
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.consent.consent import FOREVER
@@ -44,7 +44,7 @@ async def granted(care: MemoryNetwork, **given: Any) -> dict[str, Any]:
 
 async def test_a_grant_with_conditions_opens_what_it_says_and_no_more(care: MemoryNetwork) -> None:
     made = await imported(care)
-    value = await granted(care, limits=_asked(types=["condition"], labels=["n"]))
+    value = await granted(care, limits=_parse_restrictions(types=["condition"], labels=["n"]))
     assert "of the type Condition" in value["says"][0]
     assert care.north.identity.hex() not in value["undelivered"]
     asked = await access.request(care.south, "TREAT", record_ids=made.records)
@@ -60,7 +60,7 @@ async def test_what_is_only_checked_is_not_granted(care: MemoryNetwork) -> None:
 
 async def test_an_export_imported_again_is_the_same_consent(care: MemoryNetwork, tmp_path: Path) -> None:
     await imported(care)
-    limits = _asked(
+    limits = _parse_restrictions(
         types=["Condition"], authors=["Practitioner/7"], data_from="2020", data_until="2024-05", labels=["N"]
     )
     value = await granted(care, limits=limits, purposes=["TREAT", "HPAYMT"], transferable=True)
@@ -135,16 +135,16 @@ async def test_a_file_of_a_hospital_is_imported_with_the_names_that_are_given(
 )
 def test_conditions_that_no_record_could_meet_are_refused(given: dict[str, Any]) -> None:
     with pytest.raises(Refused) as refused:
-        _asked(**given)
+        _parse_restrictions(**given)
     assert refused.value.code == "cli.bad_value"
 
 
 def test_levels_are_the_most_for_a_permit_and_the_least_for_a_denial() -> None:
-    asked = _asked(labels=["N", "R", "ETHUD"])
+    asked = _parse_restrictions(labels=["N", "R", "ETHUD"])
     permit, deny = asked.condition("permit"), asked.condition("deny")
     assert (permit.level_min, permit.level_max, permit.labels) == (None, 4, ["ETHUD"])
     assert (deny.level_min, deny.level_max, deny.labels) == (3, None, ["ETHUD"])
-    assert Asked().condition("permit") is None
+    assert ConsentRestrictions().condition("permit") is None
 
 
 def test_the_last_of_all_dates_is_no_end() -> None:

@@ -25,7 +25,7 @@ def test_an_account_is_named_by_its_folder_and_id(tmp_path: Path, monkeypatch: p
 
     # The folder has its own passphrase: nobody need look for it.
     assert (
-        managed_wallets.open_kept(str(tmp_path), patients / made.identity.hex(), None).identity
+        managed_wallets.open_managed_wallet(str(tmp_path), patients / made.identity.hex(), None).identity
         == made.identity
     )
     # The first digits do, for every command.
@@ -33,14 +33,17 @@ def test_an_account_is_named_by_its_folder_and_id(tmp_path: Path, monkeypatch: p
     (file,) = patients.glob("*.wallet")
     file.rename(patients / f"{key}.wallet")  # as release 0.1.0 named it
     assert (
-        managed_wallets.open_kept(str(tmp_path), patients / made.identity.hex(), None).identity
+        managed_wallets.open_managed_wallet(str(tmp_path), patients / made.identity.hex(), None).identity
         == made.identity
     )
     with pytest.raises(Refused, match="has no wallet for account"):
-        managed_wallets.open_kept(str(tmp_path), patients / ("0" * 32), None)
+        managed_wallets.open_managed_wallet(str(tmp_path), patients / ("0" * 32), None)
 
     words, own = tmp_path / "words", wallet_of("ada")
     words.write_text("a sentence of several words")
     words.chmod(0o600)
     save(own, tmp_path / "ada.wallet", "a sentence of several words")
-    assert managed_wallets.open_kept(str(tmp_path), tmp_path / "ada.wallet", words).identity == own.identity
+    assert (
+        managed_wallets.open_managed_wallet(str(tmp_path), tmp_path / "ada.wallet", words).identity
+        == own.identity
+    )

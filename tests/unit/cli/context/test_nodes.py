@@ -10,7 +10,7 @@ from consilium.cli.context.nodes import target
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from tests.certificates import self_signed
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
 
@@ -40,7 +40,7 @@ async def test_another_nodes_word_is_not_taken_for_this_ones(tmp_path: Path) -> 
         ceremony.make_folder(
             folder,
             "anna",
-            Place("127.0.0.1:7100", ("127.0.0.1", 7100)),
+            NodeEndpoints("127.0.0.1:7100", ("127.0.0.1", 7100)),
             "a passphrase",
             cost=LOCAL_COST,
         )

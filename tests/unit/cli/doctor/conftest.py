@@ -16,11 +16,11 @@ import pytest
 from typer.testing import CliRunner
 
 from consilium.cli import main
-from consilium.cli.doctor.calling import Answer, call
 from consilium.cli.doctor.examination import examine
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding
 from consilium.cli.doctor.machine import Machine
+from consilium.cli.doctor.peer_probe import Answer, call
 from consilium.config.loader import Config
 from consilium.config.sections import Peer
 from consilium.node.stores.space import Space

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from consilium.gateway.connector.source import Source
-from consilium.gateway.connector.state_store import Known
+from consilium.gateway.connector.state_store import SyncStateStore
 from consilium.gateway.connector.status import Status
-from consilium.gateway.connector.submission import Told
+from consilium.gateway.connector.submission import SubmissionStats
 from consilium.gateway.connector.wiring import folder_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.locks import folder_lock
@@ -37,8 +37,8 @@ def test_the_server_is_waited_for(sick: Any) -> None:
     sick.type(f"consilium node set {sick.folder} follow.url={URL}")
     folder = folder_for(sick.config.data_dir)
     with folder_lock(folder):
-        known = Known(folder)
-        status = Status(known, URL, Told())
+        known = SyncStateStore(folder)
+        status = Status(known, URL, SubmissionStats())
         status.waits(Refused("following.busy", "status 429"), 60.0)
         (finding,) = sick.findings()
         assert finding.code == "following.busy"

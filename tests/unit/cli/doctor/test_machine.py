@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.cli.doctor.machine import SUDO_FOLDERS, program, words
+from consilium.cli.doctor.machine import SUDO_FOLDERS, program, shell_command
 
 
 def test_a_line_names_the_program_as_the_shell_finds_it(
@@ -18,7 +18,7 @@ def test_a_line_names_the_program_as_the_shell_finds_it(
     own.chmod(0o755)
     monkeypatch.setattr("sys.argv", [str(own), "doctor"])
     monkeypatch.setenv("PATH", "/usr/bin:/bin")
-    assert words(["consilium", "node", "start"]) == f"{own} node start"
+    assert shell_command(["consilium", "node", "start"]) == f"{own} node start"
     monkeypatch.setenv("PATH", f"{own.parent}:/usr/bin:/bin")
-    assert words(["consilium", "node", "start"]) == "consilium node start"
+    assert shell_command(["consilium", "node", "start"]) == "consilium node start"
     assert program(SUDO_FOLDERS) == str(own)  # sudo does not look where the environment says

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from consilium.appkit import contract_digests
-from consilium.cli.doctor.calling import ahead
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.network import address, parts
+from consilium.cli.doctor.peer_probe import clock_offset_ms
 from consilium.config.loader import write_peers
 from consilium.config.sections import Peer
 from consilium.ledger.crypto import SigningKey
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.membership.invitations.joining_node import KEPT_FILE
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import load_node_key
@@ -143,7 +143,7 @@ def test_a_clock_that_is_wrong(two: Two) -> None:
 )
 def test_a_slow_way_is_no_wrong_clock(told_ms: int, ahead_ms: int) -> None:
     """Asked at 9.5 s, answered at 13.5 s, by somebody who tells whole seconds."""
-    assert ahead(9_500, 13_500, told_ms) == ahead_ms
+    assert clock_offset_ms(9_500, 13_500, told_ms) == ahead_ms
 
 
 def test_the_same_key_at_its_own_address(two: Two) -> None:
@@ -175,7 +175,7 @@ def test_a_private_address_is_of_no_use_to_others(sick: Any, tmp_path: Path) -> 
 
 def _founded(tmp_path: Path, told: str) -> NodeFolder:
     _, port = told.split(":")
-    (node,) = create_cluster(tmp_path / "told", 1, places=[Place(told, (HOST, int(port)))])
+    (node,) = create_cluster(tmp_path / "told", 1, places=[NodeEndpoints(told, (HOST, int(port)))])
     return node
 
 

@@ -14,7 +14,7 @@ from consilium.cli.context.nodes import target
 from consilium.cli.main import app
 from consilium.config.loader import write_ports
 from consilium.node.membership.genesis.ceremony import read_card
-from consilium.runtime.display_names import Known
+from consilium.runtime.display_names import KnownName
 from consilium.testkit.cluster.folder import create_cluster
 
 pytestmark = pytest.mark.integration
@@ -80,7 +80,7 @@ def test_a_node_does_not_vouch_for_itself() -> None:
         {"institution": "bb" * 16},
     ]
     assert known_peers.named_in({"institution": WHO, "validators": validators}, "URL") == [
-        Known(bytes.fromhex(WHO), "St. Anna", ""),
-        Known(b"\xaa" * 16, "Bert", "the node at URL"),
-        Known(b"\xbb" * 16, "", "the node at URL"),
+        KnownName(bytes.fromhex(WHO), "St. Anna", ""),
+        KnownName(b"\xaa" * 16, "Bert", "the node at URL"),
+        KnownName(b"\xbb" * 16, "", "the node at URL"),
     ]

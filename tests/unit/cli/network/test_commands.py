@@ -13,7 +13,7 @@ from consilium.cli.main import app
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.layout import CARD_FILE
 from consilium.node.membership.genesis import ceremony, terms
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 
 NAMES = ("Anna", "Chamber", "Court")
 
@@ -27,7 +27,7 @@ def run(*arguments: str, status: int = 0) -> Any:
 @pytest.fixture
 def cards(tmp_path: Path) -> list[str]:
     for number, name in enumerate(NAMES):
-        place = Place(f"127.0.0.1:{7100 + number}", ("127.0.0.1", 0))
+        place = NodeEndpoints(f"127.0.0.1:{7100 + number}", ("127.0.0.1", 0))
         ceremony.make_folder(tmp_path / name, name, place, "a long passphrase", cost=LOCAL_COST)
     return [str(tmp_path / name / CARD_FILE) for name in NAMES]
 

@@ -7,7 +7,7 @@ from typing import Any
 from rich.console import Console
 from rich.live import Live
 
-from consilium.cli.node.top import Pace, view
+from consilium.cli.node.top import BlockRate, view
 
 SAID: dict[str, Any] = {
     "name": "west",
@@ -36,7 +36,7 @@ SAID: dict[str, Any] = {
 def test_a_screen_has_who_is_there_and_what_fails() -> None:
     console = Console(width=100)
     with console.capture() as shown:
-        console.print(view(SAID, Pace()))
+        console.print(view(SAID, BlockRate()))
     lines = [" ".join(line.split()) for line in shown.get().splitlines()]
     assert lines[0] == "west, height 38, 2 of 3 connected, waits for north: 2 of 4 answer, 3 are needed"
     assert "east connected primary different software" in lines
@@ -46,7 +46,7 @@ def test_a_screen_has_who_is_there_and_what_fails() -> None:
 
 
 def test_blocks_are_counted_over_the_last_minute() -> None:
-    pace = Pace()
+    pace = BlockRate()
     pace.note(0, 1)
     assert str(pace) == "-"
     pace.note(30, 11)
@@ -58,5 +58,5 @@ def test_blocks_are_counted_over_the_last_minute() -> None:
 def test_a_narrow_terminal_still_shows_why_the_chain_waits() -> None:
     console = Console(width=50, soft_wrap=True, force_terminal=True, no_color=True)  # as commands have it
     with console.capture() as shown, Live(console=console, auto_refresh=False, screen=True) as live:
-        live.update(view(SAID, Pace()), refresh=True)
+        live.update(view(SAID, BlockRate()), refresh=True)
     assert "3 are needed" in shown.get()

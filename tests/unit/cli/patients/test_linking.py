@@ -31,7 +31,7 @@ def test_an_answer_for_a_bundle_counts_for_its_records() -> None:
 def test_who_sits_at_the_terminal_is_asked_as_little_as_can_be(monkeypatch: pytest.MonkeyPatch) -> None:
     said = iter(["Moves", "perhaps", "each", "stays", "moves"])
     monkeypatch.setattr("typer.prompt", lambda question, **_: next(said))
-    answers = linking._asked(happened())
+    answers = linking._prompt_for_moves(happened())
     assert linking._by_record(happened(), answers) == dict(
         zip(RECORDS, (True, True, False, True), strict=True)
     )

@@ -36,7 +36,7 @@ def told(folder: Path, event: str, capsys, *known: bytes, patients: Path | None 
     )
     reader = Reader()
     try:
-        found = merge_assertions.tell(
+        found = merge_assertions.report_assertions(
             Report(as_json=False), node, "demo/node-0", patients, reader.read([path])
         )
     finally:

@@ -15,7 +15,7 @@ from consilium.client.operations.charts.access import Opened
 
 
 def test_the_notice_of_substance_use_stands_in_the_index_and_on_the_terminal(tmp_path: Path) -> None:
-    found = records._Reading()
+    found = records._ReadResults()
     for number, labels in enumerate([("N",), ("R", "SUD"), ("R", "ETH")]):
         fields = HeaderFields("Condition", str(number), "application/fhir+json", labels=labels)
         header = SignedHeader(fields, 2, bytes(32), bytes(64))

@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 
 from consilium.cli import main
 from consilium.cli.support import parts
-from consilium.cli.support.redaction import Harmless
+from consilium.cli.support.redaction import Redactor
 from consilium.config.editor import change_config
 from consilium.testkit.cluster.folder import create_cluster
 from tests.unit.cli.support.leaks import contents, leaks
@@ -133,11 +133,11 @@ def test_a_log_still_says_what_happened_and_where(node: Path) -> None:
     ],
 )
 def test_of_a_text_the_programs_own_words_are_left(text: str, shown: str) -> None:
-    assert Harmless().text(text) == shown
+    assert Redactor().text(text) == shown
 
 
 def test_a_number_needs_a_name_that_counts_or_measures() -> None:
-    harmless = Harmless()
+    harmless = Redactor()
     assert harmless.members({"height": 9_434_765, "number": 9_434_765_919, "rose_of_anna": 1}) == {
         "height": 9_434_765,
         "number": "…",
@@ -145,7 +145,7 @@ def test_a_number_needs_a_name_that_counts_or_measures() -> None:
 
 
 def test_an_id_has_one_mark_in_the_whole_bundle() -> None:
-    harmless = Harmless()
+    harmless = Redactor()
     harmless.call("node 2", "ab" * 32, "north")
     assert harmless.text("ab" * 32) == harmless.text(f"{'ab' * 8}…") == harmless.text("north") == "node 2"
     first, second = harmless.text(PATIENT), harmless.text(RECORD)

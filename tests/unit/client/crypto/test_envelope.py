@@ -217,5 +217,5 @@ def test_two_headers_under_two_keys_are_caught(single) -> None:
 
 
 def test_seals_of_equals_what_sealing_returned(single) -> None:
-    seals = envelope.seals_of(single.record.envelope, single.context)
+    seals = envelope.envelope_digests_of(single.record.envelope, single.context)
     assert records.SealedRecord(single.record.envelope, *seals) == single.record

@@ -84,7 +84,9 @@ def test_commitments_computed_ahead_are_those_computed_alone(outsiders: tuple[by
     claims = [group.Claim(challenge + response, *pair) for challenge, response, *pair in terms]
     alone = [both(group._commitment, *one) for one in terms]
     assert compiled.loops.commitments(terms) == [one if isinstance(one, bytes) else None for one in alone]
-    with group.computed_ahead([group.Claim(b"", POINTS[0]), group.Claim(bytes(64), POINTS[0]), *claims[1:]]):
+    with group.precomputed_claims(
+        [group.Claim(b"", POINTS[0]), group.Claim(bytes(64), POINTS[0]), *claims[1:]]
+    ):
         assert [both(group._commitment, *one) for one in terms] == alone
     assert group._ahead.get() is None
 

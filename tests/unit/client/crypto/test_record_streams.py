@@ -53,7 +53,7 @@ def partials_for(envelope: bytes) -> list[Partial]:
 def test_streams_and_wholes_agree(size: int, seal_step: int, open_step: int) -> None:
     payload = LARGE[:size]
     envelope, seals = sealed(payload, seal_step)
-    assert layout.seals_of(envelope, CONTEXT) == seals
+    assert layout.envelope_digests_of(envelope, CONTEXT) == seals
     assert records.open_as_author(envelope, CONTEXT, AUTHOR_SECRET).payload == payload
     own = open_pieces_as_author(cut(envelope, open_step), CONTEXT, seals.anchor, AUTHOR_SECRET)
     assert own.header.fields == FIELDS

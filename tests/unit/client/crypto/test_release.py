@@ -21,7 +21,7 @@ def test_a_partial_is_the_shares_power_and_proves_it(shared) -> None:
     for parcel, partial in zip(shared.parcels, shared.partials, strict=True):
         assert partial.index == parcel.share.index
         assert partial.point == group.multiply(parcel.share.scalar, shared.head.wrap.point)
-        assert release.partial_is_sound(partial, shared.head, shared.context, shared.key)
+        assert release.partial_is_valid(partial, shared.head, shared.context, shared.key)
 
 
 @pytest.mark.parametrize("field", ["chain_id", "compartment", "epoch"])
@@ -125,7 +125,7 @@ def test_the_largest_release_fits_its_limit(single) -> None:
 def test_a_share_of_the_wrong_polynomial_makes_no_sound_partial(shared) -> None:
     false = sharing.ShareParcel(1, shared.key, sharing.Share(1, group.random_scalar()))
     partial = release.make_partial(false, shared.head, shared.context)
-    assert not release.partial_is_sound(partial, shared.head, shared.context, shared.key)
+    assert not release.partial_is_valid(partial, shared.head, shared.context, shared.key)
 
 
 def test_a_partial_outside_the_group_is_unsound_even_with_a_proof_made_for_it(single, outsiders) -> None:
@@ -137,4 +137,4 @@ def test_a_partial_outside_the_group_is_unsound_even_with_a_proof_made_for_it(si
     for point in (*outsiders, *[group.add(power, of_order_two)] * 16):
         proof = group.prove_equality(share.scalar, single.key.point, base, point, binding)
         partial = Partial(share.index, point, proof)
-        assert not release.partial_is_sound(partial, single.head, single.context, single.key)
+        assert not release.partial_is_valid(partial, single.head, single.context, single.key)

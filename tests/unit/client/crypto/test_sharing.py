@@ -144,9 +144,9 @@ def test_a_parcel_opens_for_its_custodian_and_compartment_only() -> None:
     secret = sharing.make_compartment(2, 3)
     key = key_of(secret)
     pairs = [boxes.new_box_key() for _ in range(3)]
-    parcels = sharing.seal_parcels(secret, key, tuple(pair.public for pair in pairs))
+    parcels = sharing.encrypt_key_shares(secret, key, tuple(pair.public for pair in pairs))
     for place, (parcel, pair) in enumerate(zip(parcels, pairs, strict=True), start=1):
-        opened = sharing.open_parcel(parcel, pair, key, place)
+        opened = sharing.decrypt_key_share(parcel, pair, key, place)
         assert opened.share == secret.shares[place - 1]
         assert opened.key == key
     cases = [
@@ -165,7 +165,7 @@ def test_a_parcel_opens_for_its_custodian_and_compartment_only() -> None:
     ]
     for sealed, pair, expected, index, code in cases:
         with pytest.raises(Refused) as refused:
-            sharing.open_parcel(sealed, pair, expected, index)
+            sharing.decrypt_key_share(sealed, pair, expected, index)
         assert refused.value.code == code
 
 
@@ -177,7 +177,7 @@ def test_a_parcel_of_another_version_or_with_a_false_share_is_refused(version: i
     false = codec.encode(ShareParcel(1, key, Share(1, group.random_scalar())))
     for raw in (other, false):
         with pytest.raises(Refused) as refused:
-            sharing.open_parcel(boxes.seal_to(pair.public, raw), pair, key, 1)
+            sharing.decrypt_key_share(boxes.seal_to(pair.public, raw), pair, key, 1)
         assert refused.value.code == "sealing.bad_share"
 
 
@@ -191,9 +191,9 @@ def test_parcels_are_made_for_the_secrets_own_key_and_custodians() -> None:
     secret = sharing.make_compartment(1, 2)
     public = boxes.new_box_key().public
     with pytest.raises(ValueError, match="belong"):
-        sharing.seal_parcels(secret, key_of(secret), (public,))
+        sharing.encrypt_key_shares(secret, key_of(secret), (public,))
     with pytest.raises(ValueError, match="belong"):
-        sharing.seal_parcels(secret, key_of(sharing.make_compartment(1, 2)), (public, public))
+        sharing.encrypt_key_shares(secret, key_of(sharing.make_compartment(1, 2)), (public, public))
 
 
 def test_nothing_shows_its_secret() -> None:

@@ -188,8 +188,8 @@ def test_a_wrong_length_is_the_callers_error() -> None:
     assert caught.value.code == "sealing.too_large"
 
 
-def opening(length: int, raw: bytes) -> stream.StreamOpening:
-    return stream.StreamOpening(KEY, ASSOCIATED, length, raw[: stream.STREAM_HEADER_BYTES])
+def opening(length: int, raw: bytes) -> stream.StreamDecryptor:
+    return stream.StreamDecryptor(KEY, ASSOCIATED, length, raw[: stream.STREAM_HEADER_BYTES])
 
 
 @given(st.sampled_from(EDGES), st.integers(0, 200_000), st.integers(1, 150_000))
@@ -209,7 +209,7 @@ def test_an_opening_goes_on_with_any_part_of_the_payload(length: int, there: int
     assert found == payload
 
 
-def drain(begun: stream.StreamOpening, sealed_bytes: bytes) -> None:
+def drain(begun: stream.StreamDecryptor, sealed_bytes: bytes) -> None:
     """What was right before the damage is given first, and the damage told with the next piece."""
     begun.take(sealed_bytes)
     begun.take(b"")

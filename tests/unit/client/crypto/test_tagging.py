@@ -30,7 +30,7 @@ def twin(number: bytes, use: str) -> bytes:
 def test_any_k_parts_give_the_tag(number: bytes, use: str) -> None:
     asked = tagging.blind(number)
     parts = [tagging.make_part(share, KEY, asked.point) for share in SECRET.shares]
-    assert all(tagging.part_is_sound(part, KEY, asked.point) for part in parts)
+    assert all(tagging.part_is_valid(part, KEY, asked.point) for part in parts)
     for some in (*combinations(parts, 2), parts):
         assert tagging.finish(asked, KEY, some, use) == twin(number, use)
 
@@ -45,11 +45,11 @@ def test_a_wrong_part_is_noticed_and_too_few_are_refused() -> None:
     first, second, _ = (tagging.make_part(share, KEY, asked.point) for share in SECRET.shares)
     other = tagging.make_part(SECRET.shares[0], KEY, tagging.blind(b"943").point)
     moved = msgspec.structs.replace(KEY, members=KEY.members[::-1])
-    assert not tagging.part_is_sound(other, KEY, asked.point)
-    assert not tagging.part_is_sound(msgspec.structs.replace(first, index=2), KEY, asked.point)
-    assert not tagging.part_is_sound(msgspec.structs.replace(first, index=4), KEY, asked.point)
-    assert not tagging.part_is_sound(first, moved, asked.point)
-    assert not tagging.part_is_sound(msgspec.structs.replace(first, point=second.point), KEY, asked.point)
+    assert not tagging.part_is_valid(other, KEY, asked.point)
+    assert not tagging.part_is_valid(msgspec.structs.replace(first, index=2), KEY, asked.point)
+    assert not tagging.part_is_valid(msgspec.structs.replace(first, index=4), KEY, asked.point)
+    assert not tagging.part_is_valid(first, moved, asked.point)
+    assert not tagging.part_is_valid(msgspec.structs.replace(first, point=second.point), KEY, asked.point)
     with pytest.raises(Refused) as refused:
         tagging.finish(asked, KEY, [first, first], "patients")
     assert refused.value.code == "patients.too_few_parts"

@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from consilium.client.custody import fanout
-from consilium.client.custody.fanout import Vaults, hand_over
+from consilium.client.custody.fanout import Vaults, send_to_all
 from consilium.client.rpc import RpcClient
 from consilium.ledger.errors import Refused
 
@@ -27,7 +27,7 @@ async def served(nodes: Mapping[bytes, str], enough: int) -> tuple[bytes, ...]:
 
     to = {whom: cast(RpcClient, None) for whom in nodes}
     async with asyncio.timeout(5):
-        return await hand_over(to, hand, lambda found: len(found) >= enough)
+        return await send_to_all(to, hand, lambda found: len(found) >= enough)
 
 
 async def test_who_is_silent_is_named_once_enough_are_served(monkeypatch: pytest.MonkeyPatch) -> None:

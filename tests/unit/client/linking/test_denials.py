@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from consilium.client.linking import denials
-from consilium.client.linking.denials import Box
+from consilium.client.linking.denials import AccessRegion
 from consilium.contracts.access import decision
 from consilium.contracts.access.consent import DENY, EVERYBODY, PERMIT, Consent, Provision
 from consilium.contracts.access.facts import Facts
@@ -99,27 +99,29 @@ def question(of: Facts, place: bytes, purpose: str, time_ms: int) -> decision.Qu
     return decision.Question(of, place, place == PLACES[0], purpose, time_ms)
 
 
-def openings(here: Sequence[Consent], treated_by: bytes | None) -> list[Box]:
+def openings(here: Sequence[Consent], treated_by: bytes | None) -> list[AccessRegion]:
     found = [box for one in here for box in denials.permitted(one, places)]
     if treated_by is not None:
         found.append(
-            Box(treated_by, denials.covered(("TREAT",)), frozenset(PLACES[:1]), NOW, NOW + 2 * DAY_MS)
+            AccessRegion(
+                treated_by, denials.covered(("TREAT",)), frozenset(PLACES[:1]), NOW, NOW + 2 * DAY_MS
+            )
         )
     return found
 
 
-def copied(there: Sequence[Consent], open_here: Sequence[Box]) -> list[Consent]:
+def copied(there: Sequence[Consent], open_here: Sequence[AccessRegion]) -> list[Consent]:
     boxes = [
         left
         for one in there
         for box in denials.denied(one, places, touches)
-        for left in denials.left_of(box, open_here, touches)
+        for left in denials.subtract_regions(box, open_here, touches)
     ]
     return [consent(*rules) for rules in denials.provisions(boxes, frozenset(PLACES), NOW)]
 
 
 def is_touched(
-    there: Consent, open_here: Sequence[Box], reader: bytes, place: bytes, purpose: str, now: int
+    there: Consent, open_here: Sequence[AccessRegion], reader: bytes, place: bytes, purpose: str, now: int
 ) -> bool:
     """The slow twin of what is left out: whether anything is open, here or by an exception there, to anybody whom the
     denial that the reader meets could mean, for the purpose or one below it."""
@@ -192,9 +194,9 @@ def test_what_ends_within_a_day_ends_with_it() -> None:
 
 
 def test_a_permit_leaves_a_gap_of_its_own_size() -> None:
-    box = Box(NORTH, denials.EVERY_PURPOSE, frozenset(PLACES), 0, 100)
-    permit = Box(LEE, denials.covered(("ETREAT",)), frozenset(PLACES[:1]), 20, 50)
-    left = denials.left_of(box, [permit], touches)
+    box = AccessRegion(NORTH, denials.EVERY_PURPOSE, frozenset(PLACES), 0, 100)
+    permit = AccessRegion(LEE, denials.covered(("ETREAT",)), frozenset(PLACES[:1]), 20, 50)
+    left = denials.subtract_regions(box, [permit], touches)
     assert [(one.start_ms, one.end_ms) for one in left if one.places == frozenset(PLACES)] == [
         (0, 20),
         (50, 100),
@@ -208,7 +210,8 @@ def test_a_permit_leaves_a_gap_of_its_own_size() -> None:
 @pytest.mark.parametrize("count", [1, 8, 9, 30])
 def test_many_rules_are_several_consents(count: int) -> None:
     boxes = [
-        Box(NORTH, denials.covered(("TREAT",)), frozenset(PLACES[:1]), 2 * n, 2 * n + 1) for n in range(count)
+        AccessRegion(NORTH, denials.covered(("TREAT",)), frozenset(PLACES[:1]), 2 * n, 2 * n + 1)
+        for n in range(count)
     ]
     found = denials.provisions(boxes, frozenset(PLACES), 0)
     assert [len(one) for one in found] == [min(8, count - start) for start in range(0, count, 8)]

@@ -10,7 +10,7 @@ from consilium.client.rpc import emergency
 from consilium.client.rpc.emergency import (
     AlarmsValue,
     OpenedValue,
-    Signed,
+    SummarySignature,
 )
 from consilium.client.rpc.values import decode_json
 
@@ -47,7 +47,9 @@ async def test_a_summary_is_opened_by_two_with_the_token() -> None:
     rpc: Any = Asked(
         {"envelope": "ZW52", "entry": "ZW50cnk=", "institution_key": "03" * 32, "signature": "04" * 64}
     )
-    persons = [Signed(bytes([n]) * 16, bytes([n]) * 16, bytes([n]) * 32, bytes([n]) * 64) for n in (1, 2)]
+    persons = [
+        SummarySignature(bytes([n]) * 16, bytes([n]) * 16, bytes([n]) * 32, bytes([n]) * 64) for n in (1, 2)
+    ]
     found = await emergency.open_summary(rpc, b"p" * 16, "danger-to-life", 77, persons)
     assert isinstance(found, OpenedValue)
     assert (found.envelope, found.entry) == (b"env", b"entry")

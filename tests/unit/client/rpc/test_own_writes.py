@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from consilium.client.rpc import RpcClient, failover, own_writes
-from consilium.client.rpc.answers import Committed
-from consilium.client.rpc.line import LineClient
+from consilium.client.rpc.results import Committed
+from consilium.client.rpc.socket_client import SocketClient
 from consilium.ledger.errors import Refused
 from consilium.node.rpc.methods import METHODS
 from consilium.testkit.memory.network import code_of
@@ -203,7 +203,7 @@ async def test_a_node_that_falls_back_gives_no_old_state(impatient) -> None:
 async def test_calls_over_a_websocket_wait_for_the_last_write_too(impatient) -> None:
     node = Follower()
     node.tip = 7
-    async with served(node) as running, LineClient(running.url) as rpc:
+    async with served(node) as running, SocketClient(running.url) as rpc:
         await rpc.wait(ID)
         assert await code_of(rpc.state(b"k")) == "rpc.behind"
         assert await code_of(rpc.states([b"k"])) == "rpc.behind"

@@ -11,7 +11,7 @@ from consilium.client.wallet.classes import (
     ClassMap,
     class_map_of,
     committed,
-    hidden_anew,
+    recommit_classes,
     verify_class_map,
 )
 from consilium.contracts.kernel.classes import (
@@ -66,7 +66,7 @@ def test_classes_that_are_hidden_anew_are_found_by_the_other_wallets_root_alone(
     made = class_map_of(CHAIN, wallet, state)
     own = Wallet.create("Ada's own").speaking_for(wallet.identity)
     shuffled = msgspec.structs.replace(made, entries=made.entries[::-1])
-    hidden = hidden_anew(CHAIN, own, shuffled)
+    hidden = recommit_classes(CHAIN, own, shuffled)
     later = {
         identifier: msgspec.structs.replace(state[identifier], class_commitment=commitment, epoch=2)
         for identifier, commitment in zip(sorted(state), hidden, strict=True)

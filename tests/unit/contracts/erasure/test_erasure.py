@@ -8,17 +8,9 @@ from consilium.contracts.access import (
     access,
     summaries,
 )
-from consilium.contracts.erasure import (
-    erasure,
-    forgetting,
-    retention,
-)
+from consilium.contracts.erasure import erasure, erasure_types, retention
 from consilium.contracts.erasure.erasure import CONTEST_MS
-from consilium.contracts.erasure.forgetting import (
-    ERASURES,
-    Attested,
-    ErasureVerdict,
-)
+from consilium.contracts.erasure.erasure_types import ERASURES, Attested, ErasureVerdict
 from consilium.contracts.kernel.classes import (
     CLASSES,
     HIV,
@@ -54,12 +46,12 @@ def world() -> ContractHarness:
     return world
 
 
-def erase(world: ContractHarness, who: w.Actor, body: forgetting.RequestErasure) -> ErasureVerdict:
+def erase(world: ContractHarness, who: w.Actor, body: erasure_types.RequestErasure) -> ErasureVerdict:
     return codec.decode(world.ok(who, body).results[0], ErasureVerdict, 1 << 14)
 
 
 def attest(world: ContractHarness, who: w.Actor, label: str = "e") -> Attested:
-    leaf = world.ok(who, forgetting.AttestErasure(erasure_id(label)))
+    leaf = world.ok(who, erasure_types.AttestErasure(erasure_id(label)))
     return codec.decode(leaf.results[0], Attested, 1 << 10)
 
 
@@ -92,7 +84,7 @@ def test_a_decision_of_before_releases_nothing_after(world: ContractHarness) -> 
 def test_the_event_tells_nodes_what_to_destroy(world: ContractHarness) -> None:
     erase(world, PETRA, erasing(records=[FIRST.record, BOTH.record]))
     (told,) = [event for event in world.events if event.kind == "erasure.carried_out"]
-    data = codec.decode(told.data, forgetting.Erased, 1 << 14)
+    data = codec.decode(told.data, erasure_types.Erased, 1 << 14)
     assert (data.records, data.envelopes) == (
         [FIRST.record, BOTH.record],
         [FIRST.envelope, BOTH.envelope],
@@ -235,10 +227,10 @@ def test_an_author_orders_what_it_authored_and_the_patient_may_contest(world: Co
     assert (verdict.outcome, verdict.due_ms) == ("pending", world.time_ms + CONTEST_MS)
     assert world.events[0].subjects == [PETRA.id, erasure_id(), NORTH.id]
     assert basis(world, FIRST.record) == "consent"
-    carry = forgetting.CarryOutErasure(erasure_id())
+    carry = erasure_types.CarryOutErasure(erasure_id())
     assert world.refused(NORTH, carry) == "erasure.contestable"
-    assert world.refused(NORTH, forgetting.AttestErasure(erasure_id())) == "erasure.not_a_holder"
-    world.ok(PETRA, forgetting.ContestErasure(erasure_id()))
+    assert world.refused(NORTH, erasure_types.AttestErasure(erasure_id())) == "erasure.not_a_holder"
+    world.ok(PETRA, erasure_types.ContestErasure(erasure_id()))
     world.time_ms += CONTEST_MS
     assert world.refused(NORTH, carry) == "erasure.not_pending"
 
@@ -246,7 +238,7 @@ def test_an_author_orders_what_it_authored_and_the_patient_may_contest(world: Co
 def test_what_nobody_contested_is_carried_out_by_who_ordered_it(world: ContractHarness) -> None:
     erase(world, NORTH, erasing(records=[FIRST.record], basis="recorded-in-error"))
     world.time_ms += CONTEST_MS
-    carry = forgetting.CarryOutErasure(erasure_id())
+    carry = erasure_types.CarryOutErasure(erasure_id())
     assert world.refused(SOUTH, carry) == "erasure.not_yours"
     world.ok(NORTH, carry)
     assert basis(world, FIRST.record) == "erased"
@@ -256,7 +248,7 @@ def test_a_hold_placed_while_it_could_be_contested_counts(world: ContractHarness
     erase(world, NORTH, erasing(records=[FIRST.record]))
     world.ok(WEST, holding(everything=True))
     world.time_ms += CONTEST_MS
-    leaf = world.ok(NORTH, forgetting.CarryOutErasure(erasure_id()))
+    leaf = world.ok(NORTH, erasure_types.CarryOutErasure(erasure_id()))
     assert codec.decode(leaf.results[0], ErasureVerdict, 1 << 14).outcome == "refused"
 
 
@@ -264,7 +256,7 @@ def test_an_order_of_what_went_meanwhile_leaves_nobody_to_attest(world: Contract
     erase(world, NORTH, erasing(records=[FIRST.record]))
     erase(world, PETRA, erasing("own", records=[FIRST.record]))
     world.time_ms += CONTEST_MS
-    world.ok(NORTH, forgetting.CarryOutErasure(erasure_id()))
+    world.ok(NORTH, erasure_types.CarryOutErasure(erasure_id()))
     assert [event.kind for event in world.events] == []
     known = ERASURES.get(world.state, erasure_id())
     assert known is not None
@@ -282,7 +274,7 @@ def test_an_order_of_what_went_meanwhile_leaves_nobody_to_attest(world: Contract
         (PAUL, erasing()),
     ],
 )
-def test_nobody_else_orders(world: ContractHarness, who: w.Actor, body: forgetting.RequestErasure) -> None:
+def test_nobody_else_orders(world: ContractHarness, who: w.Actor, body: erasure_types.RequestErasure) -> None:
     assert world.refused(who, body) == "erasure.not_yours"
 
 
@@ -307,19 +299,21 @@ def test_a_guardian_orders_what_is_general(world: ContractHarness) -> None:
         (erasing(records=[some("nothing")]), "erasure.unknown_record"),
     ],
 )
-def test_scopes_that_mean_nothing(world: ContractHarness, body: forgetting.RequestErasure, code: str) -> None:
+def test_scopes_that_mean_nothing(
+    world: ContractHarness, body: erasure_types.RequestErasure, code: str
+) -> None:
     assert world.refused(PETRA, body) == code
 
 
 def test_every_holder_attests_and_the_missing_are_named(world: ContractHarness) -> None:
     erase(world, PETRA, erasing())
-    assert world.refused(WEST, forgetting.AttestErasure(erasure_id())) == "erasure.not_a_holder"
+    assert world.refused(WEST, erasure_types.AttestErasure(erasure_id())) == "erasure.not_a_holder"
     first = attest(world, SOUTH)
     assert (first.complete, first.missing) == (False, 1)
     known = ERASURES.get(world.state, erasure_id())
     assert known is not None
     assert (known.missing, known.complete) == ([NORTH.id], False)
-    assert world.refused(SOUTH, forgetting.AttestErasure(erasure_id())) == "erasure.attested_already"
+    assert world.refused(SOUTH, erasure_types.AttestErasure(erasure_id())) == "erasure.attested_already"
     assert attest(world, NORTH).complete
     known = ERASURES.get(world.state, erasure_id())
     assert known is not None

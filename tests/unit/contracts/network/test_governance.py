@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from consilium.consensus.evidence import Evidence
-from consilium.contracts import words
+from consilium.contracts import descriptions
 from consilium.contracts.network import (
     ballot,
     governance,
@@ -499,7 +499,7 @@ def test_whatever_is_decided_a_quorum_in_good_standing_is_left(steps: list[tuple
 def test_a_proposal_in_words() -> None:
     council = Council()
     body = w.proposing("p", AddValidator(NEW_NODE.key.public, A.id))
-    lines = words.describe_operation(council.operation(body), {A.id: "Alpha"})
+    lines = descriptions.describe_operation(council.operation(body), {A.id: "Alpha"})
     assert lines[2:] == [
         "  change: AddValidator",
         f"    key: {NEW_NODE.key.public.hex()}",

@@ -12,7 +12,7 @@ from consilium.contracts.erasure import (
     erasure,
     retention,
 )
-from consilium.contracts.erasure.forgetting import ErasureVerdict
+from consilium.contracts.erasure.erasure_types import ErasureVerdict
 from consilium.contracts.kernel.classes import (
     GENERAL,
     HIV,

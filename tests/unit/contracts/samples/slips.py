@@ -14,7 +14,6 @@ from consilium.contracts.kernel import fields
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.expiring import ExpiringList
 from consilium.contracts.kernel.facts import FactKind
-from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.kernel.operation import (
     ID_BYTES,
     Contract,
@@ -22,6 +21,7 @@ from consilium.contracts.kernel.operation import (
     Refusal,
     application_slot,
 )
+from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.kernel.workflow import ANYBODY, Move, Workflow
 from consilium.contracts.people import carried
 from consilium.ledger import codec

@@ -14,7 +14,7 @@ from consilium.contracts.kernel.operation import (
     Refusal,
     application_slot,
 )
-from consilium.contracts.kernel.rooms import RoomKind
+from consilium.contracts.kernel.signaling_kinds import RoomKind
 from consilium.contracts.people import carried
 from consilium.ledger import codec
 from consilium.ledger.execution import OperationContext

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from consilium.contracts.access import access
-from consilium.contracts.erasure import forgetting
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.erasure.erasure import CONTEST_MS
-from consilium.contracts.erasure.forgetting import ERASURES
+from consilium.contracts.erasure.erasure_types import ERASURES
 from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
 from consilium.contracts.writing.corrections import Correct, Corrected, Reading
@@ -113,14 +113,14 @@ def test_an_erasure_of_one_version_erases_all(world: ContractHarness) -> None:
     assert records.visible_record(world.state, SECOND) is None
     assert records.visible_record(world.state, THIRD) is not None
     (told,) = [one for one in world.events if one.kind == "erasure.carried_out"]
-    assert codec.decode(told.data, forgetting.Erased, 1 << 14).records == [SECOND, FIRST]
+    assert codec.decode(told.data, erasure_types.Erased, 1 << 14).records == [SECOND, FIRST]
 
 
 def test_what_is_corrected_while_an_erasure_is_contested_goes_with_it(world: ContractHarness) -> None:
     world.ok(NORTH, erasing(records=[FIRST]))
     world.ok(NORTH, Correct(SECOND, FIRST, []))
     world.time_ms += CONTEST_MS
-    world.ok(NORTH, forgetting.CarryOutErasure(erasure_id("e")))
+    world.ok(NORTH, erasure_types.CarryOutErasure(erasure_id("e")))
     assert records.visible_record(world.state, SECOND) is None
 
 

@@ -16,16 +16,16 @@ from consilium.client.operations.network.history import records_of
 from consilium.client.wallet import load
 from consilium.config.loader import load_config
 from consilium.gateway.app import connector_process as command
-from consilium.gateway.app.connector_process import OptedOut
+from consilium.gateway.app.connector_process import OptOutCheck
 from consilium.gateway.connector import submission
-from consilium.gateway.connector.rounds import Rounds
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.status import statuses
+from consilium.gateway.connector.sync_loop import SyncLoop
 from consilium.gateway.connector.wiring import opened
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue import pipeline, wiring as receiving
-from consilium.ingest.queue.pipeline import recording_beside
-from consilium.ingest.queue.recorder import Recording
+from consilium.ingest.queue.pipeline import background_recording
+from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ledger.errors import Refused
 from consilium.runtime.locks import folder_lock
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
@@ -77,13 +77,13 @@ TOLD = (
 
 
 @asynccontextmanager
-async def following(folder: Path) -> AsyncIterator[tuple[MemoryNetwork, Hospital, Rounds]]:
+async def following(folder: Path) -> AsyncIterator[tuple[MemoryNetwork, Hospital, SyncLoop]]:
     (folder / "consilium.toml").write_text("")
     config = load_config(folder / "consilium.toml", {})
     config.data_dir.mkdir(exist_ok=True)
     async with empty_network() as care, running(Hospital()) as hospital:
-        opted_out = OptedOut(care.north, IntakeJournal(folder / JOURNAL_FILE), [])
-        async with receiving.opened(config, care.north, ()) as inbox, recording_beside(inbox):
+        opted_out = OptOutCheck(care.north, IntakeJournal(folder / JOURNAL_FILE), [])
+        async with receiving.opened(config, care.north, ()) as inbox, background_recording(inbox):
             source = Source(url=hospital.base)
             async with opened(source, inbox, config.data_dir, bytes(32), opted_out, is_once=True) as rounds:
                 yield care, hospital, rounds
@@ -155,7 +155,9 @@ async def test_what_is_put_off_again_and_again_is_named_and_not_lost(
         hospital.put(pulse("one", 61))
         with monkeypatch.context() as away:
             away.setattr(submission, "UNDECIDED_MAX_S", 1.0)
-            away.setattr(Recording, "record", AsyncMock(side_effect=Refused("vault.unavailable", "silent")))
+            away.setattr(
+                QueueRecorder, "record", AsyncMock(side_effect=Refused("vault.unavailable", "silent"))
+            )
             assert await rounds.once() == 2
             with pytest.raises(Refused, match=r"following\.undecided") as caught:
                 await asyncio.wait_for(rounds.settle(), 10)
@@ -206,4 +208,4 @@ def test_a_signal_ends_following_in_order_and_a_single_round_as_interrupted(
 )
 async def test_what_is_no_patient_did_not_opt_out(tmp_path: Path, said: dict[str, object]) -> None:
     async with empty_network() as care:
-        assert not await OptedOut(care.north, IntakeJournal(tmp_path / JOURNAL_FILE), [])(said)
+        assert not await OptOutCheck(care.north, IntakeJournal(tmp_path / JOURNAL_FILE), [])(said)

@@ -6,8 +6,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from consilium.config.sections import GatewaySection
-from consilium.gateway.app.endpoint_process import _alone
-from consilium.gateway.app.settings_check import require_sound, warn_of_plain_http
+from consilium.gateway.app.endpoint_process import _exclusive_lock
+from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
 from consilium.ledger.errors import Refused
 
 
@@ -23,7 +23,7 @@ from consilium.ledger.errors import Refused
     ],
 )
 def test_what_is_sound_is_taken(section: GatewaySection) -> None:
-    require_sound(section, is_tried=False)
+    validate_gateway_settings(section, is_tried=False)
 
 
 @pytest.mark.integration
@@ -45,13 +45,13 @@ def test_what_is_sound_is_taken(section: GatewaySection) -> None:
 )
 def test_a_slip_is_named_before_the_start(section: GatewaySection, key: str) -> None:
     with pytest.raises(Refused, match=rf"\[gateway\] {key}: ") as refused:
-        require_sound(section, is_tried=False)
+        validate_gateway_settings(section, is_tried=False)
     assert refused.value.code == "config.invalid_value"
 
 
 def test_a_token_to_try_things_out_is_for_this_machine_alone() -> None:
     with pytest.raises(Refused, match="--try"):
-        require_sound(GatewaySection(host="0.0.0.0"), is_tried=True)
+        validate_gateway_settings(GatewaySection(host="0.0.0.0"), is_tried=True)
 
 
 @pytest.mark.parametrize(
@@ -75,9 +75,9 @@ def test_the_log_says_that_messages_do_too() -> None:
 
 
 def test_a_node_has_one_endpoint(tmp_path) -> None:
-    with _alone(tmp_path):
-        with pytest.raises(Refused) as refused, _alone(tmp_path):
+    with _exclusive_lock(tmp_path):
+        with pytest.raises(Refused) as refused, _exclusive_lock(tmp_path):
             pass
         assert refused.value.code == "store.locked"
-    with _alone(tmp_path):
+    with _exclusive_lock(tmp_path):
         pass

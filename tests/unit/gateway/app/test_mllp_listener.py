@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 
 from consilium.client.wallet import Wallet
 from consilium.config.loader import load_config
-from consilium.gateway.app.mllp_listener import open_to_messages
+from consilium.gateway.app.mllp_listener import running_mllp_listener
 from tests.certificates import self_signed
 from tests.unit.gateway.mllp.road import FakeRoad
 from tests.unit.ingest.readers.hl7v2.messages import message, result
@@ -45,7 +45,7 @@ async def test_senders_show_their_certificate(tmp_path):
     known = ssl.create_default_context(cafile=chain)
     known.load_cert_chain(chain, key)
     road = FakeRoad()
-    async with open_to_messages(configured(tmp_path, keys), INSTITUTION, road) as listener:
+    async with running_mllp_listener(configured(tmp_path, keys), INSTITUTION, road) as listener:
         with contextlib.suppress(OSError):
             assert await answer(listener.port, result(), stranger) == b""
         assert not road.deliveries
@@ -56,7 +56,7 @@ async def test_senders_show_their_certificate(tmp_path):
 async def test_a_merge_is_told_to_the_operator(tmp_path):
     merge = message("ADT^A40^ADT_A39", "MRG|4712^^^KH&1.2.276.0.99999.1&ISO^MR")
     with capture_logs() as said:
-        async with open_to_messages(configured(tmp_path), INSTITUTION, FakeRoad()) as listener:
+        async with running_mllp_listener(configured(tmp_path), INSTITUTION, FakeRoad()) as listener:
             assert b"MSA|AA|1" in await answer(listener.port, merge)
     (told,) = [one for one in said if one["event"] == "mllp.two_patients"]
     assert told["says"] == "reports that two patients are the same person"

@@ -14,9 +14,9 @@ import pytest
 
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import load_config
-from consilium.gateway.app.sidecar import Beside, joined
+from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar
 from consilium.ingest.queue.inbox import Inbox
-from consilium.runtime.threads import PartedThreads
+from consilium.runtime.threads import ComponentExecutor
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
 WITHIN_S = 20.0
@@ -49,7 +49,7 @@ async def test_records_are_recorded_in_threads_that_no_request_waits_for(
     config.data_dir.mkdir()
     looked: asyncio.Queue[str] = asyncio.Queue(1_000)
     loop = asyncio.get_running_loop()
-    loop.set_default_executor(PartedThreads())
+    loop.set_default_executor(ComponentExecutor())
 
     def waiting(self: Inbox, busy: set[bytes], room: int) -> list[bytes]:
         loop.call_soon_threadsafe(looked.put_nowait, threading.current_thread().name)
@@ -59,7 +59,9 @@ async def test_records_are_recorded_in_threads_that_no_request_waits_for(
     async with asyncio.timeout(WITHIN_S), empty_network() as care:
         own, other = Called(care), Called(care, "http://other")
         wallet = InstitutionWallet(config, care.north.wallet, [])
-        async with joined(Beside(config, care.north.genesis, wallet, own, [own, other])) as at_node:
+        async with connect_sidecar(
+            SidecarConfig(config, care.north.genesis, wallet, own, [own, other])
+        ) as at_node:
             assert (await looked.get()).startswith("recording")
             assert len(at_node.custodians) == 2
             assert (own.opened, other.opened) == (1, 1)

@@ -9,7 +9,7 @@ import pytest
 from aiohttp import ClientSession
 from aiohttp.test_utils import TestServer
 
-from consilium.gateway.bulk.routes import Parts
+from consilium.gateway.bulk.routes import RouteDependencies
 from consilium.gateway.rest.app import application
 from tests.unit.gateway.bulk.some_charts import FakeAskers, FakeCharts
 
@@ -21,8 +21,10 @@ async def serve() -> AsyncIterator[Serve]:
     """Serves the routes that a function makes of parts, and gives a client whose token is that of any asker."""
     ending: list[Any] = []
 
-    async def start(charts: FakeCharts, make: Callable[[Parts], Any], **more: Any) -> ClientSession:
-        parts = Parts(more.pop("askers", FakeAskers()), charts, lambda: 1_750_000_000_000, **more)
+    async def start(
+        charts: FakeCharts, make: Callable[[RouteDependencies], Any], **more: Any
+    ) -> ClientSession:
+        parts = RouteDependencies(more.pop("askers", FakeAskers()), charts, lambda: 1_750_000_000_000, **more)
         server = TestServer(application(make(parts), base="https://north.example/fhir"))
         await server.start_server()
         client = ClientSession(server.make_url("/"), headers={"Authorization": "Bearer of-some-asker"})

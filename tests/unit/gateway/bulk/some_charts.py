@@ -8,7 +8,7 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ingest.validation.demographics import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
@@ -53,17 +53,17 @@ class FakeCharts:
         self.charts = {one.patient: one for one in charts}
         self.asked: list[bytes] = []
 
-    async def open(self, asker: Asker, patient: bytes) -> OpenChart:
+    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
         self.asked.append(patient)
         if patient not in self.charts:
             raise Refused("gateway.denied")
         return self.charts[patient]
 
-    async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         self.asked += patients
         return [self.charts[one] for one in patients if one in self.charts]
 
-    def opened(self, asker: Asker) -> list[OpenChart]:
+    def opened(self, asker: FhirRequester) -> list[OpenChart]:
         return [self.charts[one] for one in dict.fromkeys(self.asked) if one in self.charts]
 
 
@@ -88,9 +88,9 @@ class FakeAskers:
     """Implements `Askers`: every token is that of one practitioner, who may do all that `options` do not forbid."""
 
     def __init__(self, **options: Any) -> None:
-        self.one = Asker(FakeSession(), **options)  # type: ignore[arg-type]
+        self.one = FhirRequester(FakeSession(), **options)  # type: ignore[arg-type]
 
-    async def asker(self, token: str) -> Asker:
+    async def asker(self, token: str) -> FhirRequester:
         return self.one
 
 

@@ -15,8 +15,8 @@ from consilium.gateway.bulk.export import jobs, writing
 from consilium.gateway.bulk.export.copies import COPY_MS
 from consilium.gateway.bulk.export.jobs import KEPT_MS, Exports
 from consilium.gateway.bulk.export.tables import DELETE_BY
-from consilium.gateway.bulk.routes import exporting, of_wards
-from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.bulk.routes import bulk_export, patient_lists
+from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.core import partial_results
 from tests.unit.gateway.bulk.some_charts import (
     ADA,
@@ -88,13 +88,13 @@ def exports_of(serve, tmp_path):
     async def start(charts, *, basis="consent", **more):
         askers = FakeAskers(**more)
         askers.one = type(askers.one)(Ledger(basis), **more)
-        lists = KeptLists(tmp_path / "lists")
+        lists = PatientListStore(tmp_path / "lists")
         members = [{"entity": {"reference": f"Patient/{one.hex()}"}} for one in (ADA, BEN, CAI)]
         lists.write("Group", "ward-3", {"resourceType": "Group", "member": members})
 
         def routes(parts):
             made.exports = Exports(made.folder, charts, made.clock)
-            return [*exporting.routes(parts, lists, made.exports), *of_wards.routes(parts, lists)]
+            return [*bulk_export.routes(parts, lists, made.exports), *patient_lists.routes(parts, lists)]
 
         made.askers = askers
         made.client = await serve(charts, routes, askers=askers)
@@ -256,7 +256,7 @@ async def test_others_records_go_when_a_decision_may_have_ended(exports_of):
 
 async def test_a_permission_that_ends_meanwhile_counts(exports_of, monkeypatch):
     charts = FakeCharts(a_chart(OTHERS, patient=ADA), a_chart(a_result(1), patient=CAI))
-    monkeypatch.setattr("consilium.gateway.bulk.wards.together.OPENED_AT_ONCE", 1)
+    monkeypatch.setattr("consilium.gateway.bulk.wards.list_charts.OPENED_AT_ONCE", 1)
     made = await exports_of(charts)
     asked = charts.open_many
 

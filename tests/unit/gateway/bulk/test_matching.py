@@ -10,8 +10,8 @@ import pytest
 from consilium.client.operations.identity import patients
 from consilium.client.wallet import cards
 from consilium.formats.national_identifiers import official_number
-from consilium.gateway.bulk.match.others import CARD_SYSTEM, KEY_SYSTEM, Asked, nobody
-from consilium.gateway.bulk.match.typed import with_systems
+from consilium.gateway.bulk.match.identifier_input import with_systems
+from consilium.gateway.bulk.match.network_match import CARD_SYSTEM, KEY_SYSTEM, ReachableInstitutions, nobody
 from consilium.gateway.bulk.routes import matching
 from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
@@ -131,7 +131,7 @@ async def test_who_is_new_here_is_found_by_number_card_and_key(desk, tmp_path: P
         askers.one = type(askers.one)(three.sessions[1])
 
         async def members():
-            return Asked(three.members)
+            return ReachableInstitutions(three.members)
 
         client = await desk(members=members, askers=askers)
         entries = await asked(client, {"resourceType": "Patient", "identifier": [NHS]})

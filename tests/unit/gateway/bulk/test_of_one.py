@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.gateway.bulk.routes import of_one
+from consilium.gateway.bulk.routes import patient_documents
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeAskers, FakeCharts, Only, a_chart
 
 pytestmark = pytest.mark.integration
@@ -27,7 +27,7 @@ def types_in(bundle: dict) -> list[str]:
 
 
 async def test_a_summary_is_a_document(serve):
-    client = await serve(FakeCharts(a_chart()), of_one.routes)
+    client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     for asked in (client.get(SUMMARY), client.post(SUMMARY)):
         async with asked as answer:
             assert answer.status == 200
@@ -36,7 +36,7 @@ async def test_a_summary_is_a_document(serve):
 
 
 async def test_a_denial_says_the_same_of_everybody(serve):
-    client = await serve(FakeCharts(a_chart()), of_one.routes)
+    client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     said = set()
     for patient in (BEN.hex(), "f" * 32, "nobody"):
         async with client.get(f"/fhir/Patient/{patient}/$summary") as answer:
@@ -62,7 +62,7 @@ async def test_a_denial_says_the_same_of_everybody(serve):
     ],
 )
 async def test_documents_are_found_by_type_and_time(serve, asked, found):
-    client = await serve(FakeCharts(a_chart(LETTER)), of_one.routes)
+    client = await serve(FakeCharts(a_chart(LETTER)), patient_documents.routes)
     async with client.get(DOCREF, params={"patient": ADA.hex(), **asked}) as answer:
         bundle = await answer.json()
         assert (answer.status, bundle["total"]) == (200, found)
@@ -85,7 +85,7 @@ async def test_documents_are_found_by_type_and_time(serve, asked, found):
     ],
 )
 async def test_what_is_not_understood_is_refused(serve, asked):
-    client = await serve(FakeCharts(a_chart()), of_one.routes)
+    client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     patient = {"patient": ADA.hex()} if asked else {}
     async with client.get(DOCREF, params={**patient, **asked}) as answer:
         assert answer.status == 400
@@ -93,7 +93,7 @@ async def test_what_is_not_understood_is_refused(serve, asked):
 
 
 async def test_a_lenient_client_has_it_ignored(serve):
-    client = await serve(FakeCharts(a_chart()), of_one.routes)
+    client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     asked = client.get(
         DOCREF, params={"patient": ADA.hex(), "colour": "red"}, headers={"Prefer": "handling=lenient"}
     )
@@ -103,7 +103,9 @@ async def test_a_lenient_client_has_it_ignored(serve):
 
 async def test_an_application_reads_what_it_was_let_read(serve):
     client = await serve(
-        FakeCharts(a_chart(LETTER)), of_one.routes, askers=FakeAskers(scopes=Only("DocumentReference"))
+        FakeCharts(a_chart(LETTER)),
+        patient_documents.routes,
+        askers=FakeAskers(scopes=Only("DocumentReference")),
     )
     async with client.get(SUMMARY) as answer:
         assert answer.status == 403

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.gateway.bulk.routes import of_people, of_wards
-from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.bulk.routes import list_members, patient_lists
+from consilium.gateway.bulk.wards.list_store import PatientListStore
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, CAI, FakeAskers, FakeCharts, a_chart
 
 MEMBERS = [
@@ -18,10 +18,10 @@ WARD = {"resourceType": "Group", "type": "person", "actual": True, "name": "Ward
 
 @pytest.fixture
 def people(serve, tmp_path):
-    lists = KeptLists(tmp_path / "lists")
+    lists = PatientListStore(tmp_path / "lists")
 
     def routes(parts):
-        return [*of_people.routes(parts, lists), *of_wards.routes(parts, lists)]
+        return [*list_members.routes(parts, lists), *patient_lists.routes(parts, lists)]
 
     async def start(charts: FakeCharts, **more):
         assert lists.all() == []

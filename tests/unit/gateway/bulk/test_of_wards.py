@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
-from consilium.gateway.bulk.routes import of_wards
-from consilium.gateway.bulk.wards import together
-from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.bulk.routes import patient_lists
+from consilium.gateway.bulk.wards import list_charts
+from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.bulk.wards.members import MEMBERS_MAX
 from consilium.gateway.smart import scopes
 from consilium.ingest.validation.patient_identifiers import says_who
@@ -31,8 +31,8 @@ def a_ward(*members: dict | bytes, **more: object) -> dict:
 
 
 @pytest.fixture
-def lists(tmp_path) -> KeptLists:
-    return KeptLists(tmp_path / "lists")
+def lists(tmp_path) -> PatientListStore:
+    return PatientListStore(tmp_path / "lists")
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def ward(serve, lists):
     """Serves charts, and has a ward with these members."""
 
     async def start(charts: FakeCharts, *members: dict | bytes, **more):
-        client = await serve(charts, partial(of_wards.routes, lists=lists), **more)
+        client = await serve(charts, partial(patient_lists.routes, lists=lists), **more)
         async with client.put(WARD, json=a_ward(*members)) as answer:
             assert answer.status == 201, await answer.text()
         return client
@@ -121,14 +121,14 @@ async def test_an_application_writes_lists_if_it_was_let(serve, lists):
     for allowed, status in (("system/*.rs", 403), ("system/*.rs system/Group.ud", 201)):
         granted = scopes.grant(asked, scopes.read(allowed))
         client = await serve(
-            FakeCharts(), partial(of_wards.routes, lists=lists), askers=FakeAskers(scopes=granted)
+            FakeCharts(), partial(patient_lists.routes, lists=lists), askers=FakeAskers(scopes=granted)
         )
         async with client.put(WARD, json=a_ward(ADA)) as answer:
             assert answer.status == status
 
 
 async def test_a_list_of_fhir_is_a_list(serve, lists):
-    client = await serve(FakeCharts(a_chart()), partial(of_wards.routes, lists=lists))
+    client = await serve(FakeCharts(a_chart()), partial(patient_lists.routes, lists=lists))
     entries = [
         {"item": {"reference": f"Patient/{ADA.hex()}"}},
         {"item": {"reference": f"Patient/{BEN.hex()}"}, "deleted": True},
@@ -153,13 +153,13 @@ async def test_a_list_of_fhir_is_a_list(serve, lists):
     ],
 )
 async def test_what_is_no_list_of_persons_is_refused(serve, lists, told):
-    client = await serve(FakeCharts(), partial(of_wards.routes, lists=lists))
+    client = await serve(FakeCharts(), partial(patient_lists.routes, lists=lists))
     async with client.put(WARD, json=told) as answer:
         assert answer.status == 400, await answer.text()
 
 
 async def test_more_than_an_answer_holds_is_refused(ward, monkeypatch):
-    monkeypatch.setattr(together, "ENTRIES_MAX", 1)
+    monkeypatch.setattr(list_charts, "ENTRIES_MAX", 1)
     client = await ward(FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN)), ADA, BEN)
     async with client.get(EVERYTHING) as answer:
         assert answer.status == 400

@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from consilium.gateway.bulk.summary.document import summarize
+from consilium.gateway.bulk.summary.narrative_text import WORDS_CHARS_MAX
 from consilium.gateway.bulk.summary.sections import SHOWN_MAX
-from consilium.gateway.bulk.summary.words import WORDS_CHARS_MAX
 from consilium.gateway.core import partial_results
 from consilium.ingest.validation.structure import check_resource
 from tests.unit.gateway.bulk.some_charts import ADA, NORTH, WEST, a_chart, an_entry

@@ -5,20 +5,20 @@ from __future__ import annotations
 import json
 from decimal import Decimal
 
-from consilium.gateway.charts.assembly import ORIGIN, Written, arrange
+from consilium.gateway.charts.assembly import ORIGIN, ChartRecord, assemble_chart
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.unit.gateway.endpoints import CHAIN, CLINIC, DECISION, HOSPITAL, PATIENT, chart_of, record_id
 
 WHO = f"Patient/{PATIENT.hex()}"
 
 
-def written(raw: str, name: str = "", author: bytes = HOSPITAL, **given: object) -> Written:
+def written(raw: str, name: str = "", author: bytes = HOSPITAL, **given: object) -> ChartRecord:
     kind = json.loads(raw).get("resourceType", "") if raw.startswith("{") else "Binary"
-    return Written(record_id(author, name or raw), author, 1_000, raw.encode(), kind, **given)  # type: ignore[arg-type]
+    return ChartRecord(record_id(author, name or raw), author, 1_000, raw.encode(), kind, **given)  # type: ignore[arg-type]
 
 
-def arranged(*found: Written) -> list[dict]:
-    return [json.loads(one.body) for one in arrange(CHAIN, PATIENT, CLINIC, found).entries]
+def arranged(*found: ChartRecord) -> list[dict]:
+    return [json.loads(one.body) for one in assemble_chart(CHAIN, PATIENT, CLINIC, found).entries]
 
 
 def test_two_hospitals_that_use_the_same_ids_are_not_confused() -> None:
@@ -78,7 +78,7 @@ def test_what_leads_elsewhere_stays_and_who_it_is_about_does_not() -> None:
 
 def test_digits_escapes_and_white_space_stay() -> None:
     members = '"valueQuantity":{ "value" : 1.10,"unit":"\\u006dg" },"note":[{"text":"Å\\/B"}]'
-    (_, entry) = arrange(
+    (_, entry) = assemble_chart(
         CHAIN, PATIENT, CLINIC, [written('{"id":"x","resourceType":"Observation",' + members + "}")]
     ).entries
     assert entry.body.endswith(members.encode() + b"}")
@@ -89,7 +89,7 @@ def test_a_correction_keeps_the_id_and_the_version_before() -> None:
     old = written('{"resourceType":"Condition","id":"c"}', "old", standing=False)
     new = written('{"resourceType":"Condition","id":"c"}', "new", first=old.record, number=2)
     note = written('{"resourceType":"Observation","focus":[{"reference":"Condition/c"}]}')
-    found = arrange(CHAIN, PATIENT, CLINIC, [old, new, note])
+    found = assemble_chart(CHAIN, PATIENT, CLINIC, [old, new, note])
     (_, condition, observation) = found.entries
     assert (condition.id, condition.version, condition.record) == (old.record.hex(), "2", new.record)
     assert [one.record for one in found.older["Condition", condition.id]] == [old.record]
@@ -99,7 +99,7 @@ def test_a_correction_keeps_the_id_and_the_version_before() -> None:
 def test_what_is_not_confirmed_stands_beside_what_it_would_correct() -> None:
     old = written('{"resourceType":"Condition","id":"c"}', "old")
     new = written('{"resourceType":"Condition","id":"c"}', "new", first=old.record, number=2, confirmed=False)
-    (_, first, second) = arrange(CHAIN, PATIENT, CLINIC, [old, new]).entries
+    (_, first, second) = assemble_chart(CHAIN, PATIENT, CLINIC, [old, new]).entries
     assert (first.id, second.id) == (old.record.hex(), new.record.hex())
     assert "tag" not in first.resource["meta"]
     assert second.resource["meta"]["tag"][0]["code"] == "unconfirmed"

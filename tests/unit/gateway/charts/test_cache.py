@@ -20,7 +20,7 @@ from consilium.contracts.access import access
 from consilium.contracts.kernel.classes import GENERAL, SUBSTANCE_USE
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.records import CHART_BYTES_MIN
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, code_of, later, network, staff
 
@@ -74,7 +74,7 @@ async def another(care: MemoryNetwork, name: str) -> Wallet:
 async def test_whoever_asks_at_the_same_time_shares_a_decision(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
-    charts, asker = charts_of(care), Asker(care.south)
+    charts, asker = charts_of(care), FhirRequester(care.south)
     care.rpc.calls.clear()
     found = await asyncio.gather(*(charts.open(asker, care.petra.identity) for _ in range(50)))
     assert len({id(one) for one in found}) == 1
@@ -94,7 +94,7 @@ async def test_whoever_asks_at_the_same_time_shares_a_decision(care: MemoryNetwo
 async def test_a_denial_does_not_tell_what_is_behind_it(care: MemoryNetwork) -> None:
     """Nobody permitted anything: whether there are records, or a patient at all, makes no difference."""
     await record(care, care.petra)
-    empty, charts, asker = await another(care, "empty"), charts_of(care), Asker(care.south)
+    empty, charts, asker = await another(care, "empty"), charts_of(care), FhirRequester(care.south)
     told = []
     for patient in (care.petra.identity, empty.identity, bytes(16)):
         with pytest.raises(Refused, match="denied") as caught:
@@ -106,7 +106,7 @@ async def test_a_denial_does_not_tell_what_is_behind_it(care: MemoryNetwork) -> 
 
 async def test_a_chart_with_hidden_records_alone_is_as_one_without_any(care: MemoryNetwork) -> None:
     await record(care, care.petra, of_class=SUBSTANCE_USE)
-    empty, charts, asker = await another(care, "empty"), charts_of(care), Asker(care.south)
+    empty, charts, asker = await another(care, "empty"), charts_of(care), FhirRequester(care.south)
     for patient in (care.petra, empty):
         await permit(care, patient)
     hidden, none = [await charts.open(asker, one.identity) for one in (care.petra, empty)]
@@ -121,7 +121,7 @@ async def test_versions_are_counted_as_far_as_they_may_be_read(care: MemoryNetwo
     await corrections.correct(care.north, {shown: hidden, new: old, later: gone})
     await care.tick()
     await permit(care, care.petra)
-    chart = await charts_of(care).open(Asker(care.south), care.petra.identity)
+    chart = await charts_of(care).open(FhirRequester(care.south), care.petra.identity)
     assert [(one.type, one.id, one.version) for one in chart][1:] == [
         ("Condition", shown.hex(), "1"),
         ("Observation", old.hex(), "2"),
@@ -134,7 +134,7 @@ async def test_versions_are_counted_as_far_as_they_may_be_read(care: MemoryNetwo
 async def test_what_ends_a_decision_closes_the_chart(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)
-    charts, asker = charts_of(care), Asker(care.south)
+    charts, asker = charts_of(care), FhirRequester(care.south)
     await charts.open(asker, care.petra.identity)
     await consent.revoke(care.patient, given)
     await care.tick()
@@ -146,7 +146,7 @@ async def test_what_ends_a_decision_closes_the_chart(care: MemoryNetwork) -> Non
 async def test_what_ends_a_decision_while_the_chart_opens_counts(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)
-    charts, asker = charts_of(care), Asker(care.south)
+    charts, asker = charts_of(care), FhirRequester(care.south)
     release, is_asked, is_revoked = care.rpc.release, asyncio.Event(), asyncio.Event()
 
     async def slow(*given: Any, **named: Any) -> Any:
@@ -168,7 +168,7 @@ async def test_what_was_not_used_for_longest_goes_first(care: MemoryNetwork) -> 
     patients = [await another(care, f"patient {number}") for number in range(3)]
     for one in patients:
         await permit(care, one)
-    charts, asker = charts_of(care, memory_bytes_max=2 * CHART_BYTES_MIN), Asker(care.south)
+    charts, asker = charts_of(care, memory_bytes_max=2 * CHART_BYTES_MIN), FhirRequester(care.south)
     first, second, third = (one.identity for one in patients)
     for one in (first, second, first, third):
         await charts.open(asker, one)
@@ -181,7 +181,7 @@ async def test_who_opens_many_closes_nobody_elses(care: MemoryNetwork) -> None:
     for one in patients:
         await permit(care, one)
     charts = charts_of(care, memory_bytes_max=3 * CHART_BYTES_MIN)
-    doctor, export = Asker(care.south), Asker(care.south, purpose="ETREAT")
+    doctor, export = FhirRequester(care.south), FhirRequester(care.south, purpose="ETREAT")
     first, *others = (one.identity for one in patients)
     await charts.open(doctor, first)
     for one in others:
@@ -194,7 +194,7 @@ async def test_who_opens_many_closes_nobody_elses(care: MemoryNetwork) -> None:
 
 
 async def test_nothing_is_kept_of_a_chart_that_did_not_open_or_gave_way(care: MemoryNetwork) -> None:
-    charts, asker = charts_of(care, memory_bytes_max=CHART_BYTES_MIN), Asker(care.south)
+    charts, asker = charts_of(care, memory_bytes_max=CHART_BYTES_MIN), FhirRequester(care.south)
     for number in range(3):
         assert await code_of(charts.open(asker, bytes([number] * 16))) == "gateway.denied"
     for one in (care.petra, await another(care, "another")):
@@ -206,7 +206,7 @@ async def test_nothing_is_kept_of_a_chart_that_did_not_open_or_gave_way(care: Me
 async def test_news_come_by_a_decision_of_their_own(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
-    charts, asker = charts_of(care), Asker(care.south)
+    charts, asker = charts_of(care), FhirRequester(care.south)
     before = await charts.open(asker, care.petra.identity)
     await care.pass_time(5 * MINUTE_MS)
     await record(care, care.petra, "Observation")
@@ -223,7 +223,7 @@ async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(
 ) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
-    charts, asker = charts_of(care), Asker(care.south)
+    charts, asker = charts_of(care), FhirRequester(care.south)
     read = charts._reader.read
 
     async def overtaken(*arguments, **options):
@@ -245,7 +245,7 @@ async def test_a_record_that_an_outage_withheld_is_in_the_next_read(care: Memory
     await record(care, care.petra)
     await record(care, care.petra, "Observation")
     await permit(care, care.petra)
-    charts, asker = charts_of(care), Asker(care.south)
+    charts, asker = charts_of(care), FhirRequester(care.south)
     monkeypatch.setattr("consilium.client.operations.charts.charts.SLICE_RECORDS", 1)
     release = care.rpc.release
 
@@ -273,19 +273,19 @@ async def test_a_chart_is_not_shown_as_empty_if_its_custodians_are_down(care: Me
 
     charts = OpenCharts([care.rpc, OtherCustodian()], clock_ms=care.node.clock.now_ms)
     care.rpc.fail["release"] = [Refused("rpc.unreachable")]
-    assert await code_of(charts.open(Asker(care.south), care.petra.identity)) == "gateway.unreachable"
+    assert await code_of(charts.open(FhirRequester(care.south), care.petra.identity)) == "gateway.unreachable"
 
 
 async def test_a_token_for_one_patient_opens_no_other(care: MemoryNetwork) -> None:
     await permit(care, care.petra)
-    charts, asker = charts_of(care), Asker(care.south, patient=bytes(16))
+    charts, asker = charts_of(care), FhirRequester(care.south, patient=bytes(16))
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.denied"
     assert "submit" not in care.rpc.calls[-1:]
 
 
 async def test_without_anybody_who_tells_nothing_of_others_opens(care: MemoryNetwork) -> None:
     await permit(care, care.petra)
-    charts, asker = charts_of(care), Asker(care.south)
+    charts, asker = charts_of(care), FhirRequester(care.south)
     charts.is_told = False
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.unreachable"
 
@@ -295,5 +295,5 @@ async def test_a_practitioner_asks_for_the_employer(care: MemoryNetwork) -> None
     await permit(care, care.petra)
     dora = await staff(care.south, "dora")
     await care.catch_up()
-    chart = await charts_of(care).open(Asker(care.session(dora)), care.petra.identity)
+    chart = await charts_of(care).open(FhirRequester(care.session(dora)), care.petra.identity)
     assert len(chart.entries) == 2

@@ -10,7 +10,7 @@ from consilium.client.crypto.envelope import HeaderFields, SignedHeader
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.operations.records.corrections import newest_lines
-from consilium.gateway.charts.assembly import Arranged, arrange
+from consilium.gateway.charts.assembly import AssembledChart, assemble_chart
 from consilium.gateway.charts.records import _written
 from tests.unit.gateway.endpoints import CHAIN, CLINIC, DECISION, HOSPITAL, PATIENT, record_id
 
@@ -20,7 +20,7 @@ record = st.tuples(st.sampled_from(KINDS), st.booleans(), st.integers(0, 3))
 """Its type, whether it is hidden, and how many of its kind before it it corrects the last of; 0: none."""
 
 
-def read(lines: list[RecordLine], payloads: dict[bytes, tuple[str, bytes]]) -> Arranged:
+def read(lines: list[RecordLine], payloads: dict[bytes, tuple[str, bytes]]) -> AssembledChart:
     """The chart of who may read what has a payload."""
     opened = []
     for line in lines:
@@ -30,7 +30,7 @@ def read(lines: list[RecordLine], payloads: dict[bytes, tuple[str, bytes]]) -> A
             header = SignedHeader(fields, len(raw), bytes(32), bytes(64))
             opened.append((Opened(line.record, raw, header), DECISION))
     standing = {one.record for one in newest_lines(lines, lines)}
-    return arrange(CHAIN, PATIENT, CLINIC, _written(lines, standing, opened))
+    return assemble_chart(CHAIN, PATIENT, CLINIC, _written(lines, standing, opened))
 
 
 @given(st.lists(record, max_size=12))

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from consilium.gateway.charts import polling
-from consilium.gateway.charts.polling import POLLED_MIN, QUESTION, Polls
+from consilium.gateway.charts.polling import POLLED_MIN, QUESTION, PollingDetector
 from consilium.ledger.errors import Refused
 
 
-def opens(polls: Polls[str], question: str) -> bool:
+def opens(polls: PollingDetector[str], question: str) -> bool:
     QUESTION.set(question)
     try:
         polls.require_hand("ada")
@@ -19,14 +19,14 @@ def opens(polls: Polls[str], question: str) -> bool:
     return True
 
 
-def asked(polls: Polls[str], question: str, times: int) -> None:
+def asked(polls: PollingDetector[str], question: str, times: int) -> None:
     QUESTION.set(question)
     for _ in range(times):
         polls.note("ada")
 
 
 def test_what_was_polled_opens_no_chart_that_ended_and_all_else_does() -> None:
-    polls: Polls[str] = Polls()
+    polls: PollingDetector[str] = PollingDetector()
     assert opens(polls, "results")
     asked(polls, "results", POLLED_MIN)
     asked(polls, "letters", POLLED_MIN - 1)
@@ -44,7 +44,7 @@ def test_what_was_polled_opens_no_chart_that_ended_and_all_else_does() -> None:
 
 
 def test_a_chart_that_was_closed_for_another_reason_is_opened_by_anybody() -> None:
-    polls: Polls[str] = Polls()
+    polls: PollingDetector[str] = PollingDetector()
     asked(polls, "results", 100)
     polls.forget("ada")
     assert opens(polls, "results")
@@ -52,7 +52,7 @@ def test_a_chart_that_was_closed_for_another_reason_is_opened_by_anybody() -> No
 
 def test_only_so_much_is_remembered(monkeypatch) -> None:
     monkeypatch.setattr(polling, "ENDED_MAX", 3)
-    polls: Polls[int] = Polls()
+    polls: PollingDetector[int] = PollingDetector()
     QUESTION.set("results")
     for chart in range(10):
         for _ in range(POLLED_MIN):

@@ -13,7 +13,7 @@ from consilium.contracts.access import consent
 from consilium.contracts.kernel import settings
 from consilium.contracts.records import records
 from consilium.gateway.charts import watcher
-from consilium.gateway.charts.watcher import Watch
+from consilium.gateway.charts.watcher import RevocationWatcher
 from consilium.ledger.errors import Refused
 
 PATIENT, CLINIC = b"P" * 16, b"C" * 16
@@ -74,7 +74,7 @@ async def watched(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Node, 
     monkeypatch.setattr(watcher, "ASKED_EVERY_S", 0.01)
     monkeypatch.setattr(watcher, "CONFIRMED_S", 0.1)
     node, charts = Node(), Charts()
-    watch = Watch(node, bytes(32), charts)  # type: ignore[arg-type]
+    watch = RevocationWatcher(node, bytes(32), charts)  # type: ignore[arg-type]
 
     async def has_every_block() -> bool:
         return node.has_quorum

@@ -13,10 +13,10 @@ import pytest
 import pytest_asyncio
 
 from consilium.gateway.connector import http_client
-from consilium.gateway.connector.rounds import Rounds
 from consilium.gateway.connector.source import Source
+from consilium.gateway.connector.sync_loop import SyncLoop
 from consilium.gateway.connector.wiring import opened
-from consilium.ingest.queue.api import Delivery, Standing, Taken
+from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch, Standing
 from consilium.ledger.errors import Refused
 from tests.hospital_server import Hospital, running
 
@@ -27,14 +27,14 @@ class KeepingRoad:
     """A stand-in for the road: what each reference is by now, and every delivery once."""
 
     def __init__(self) -> None:
-        self.deliveries: dict[bytes, Delivery] = {}
+        self.deliveries: dict[bytes, IngestionBatch] = {}
         self.stands: dict[str, dict[str, Any]] = {}
         self.taken_out: list[tuple[str, bool]] = []
         self.refused_later: set[str] = set()
         self.undecided: set[bytes] = set()
         self.refuses: Callable[[dict[str, Any]], str] = lambda resource: ""
 
-    async def take(self, delivery: Delivery) -> Taken:
+    async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
         if delivery.key not in self.deliveries:
             changes = [
                 (one, None if one.resource is None else json.loads(one.resource)) for one in delivery.changes
@@ -54,18 +54,18 @@ class KeepingRoad:
                     self.taken_out.append((one.reference, one.is_error))
                 else:
                     self.stands[one.reference] = value
-        return Taken(delivery.key, ())
+        return AcceptedBatch(delivery.key, ())
 
-    async def standing(self, key: bytes) -> Taken | None:
+    async def standing(self, key: bytes) -> AcceptedBatch | None:
         if key not in self.deliveries:
             return None
         if key in self.undecided:
-            return Taken(key, (), Standing.PENDING)
+            return AcceptedBatch(key, (), Standing.PENDING)
         is_refused = any(one.reference in self.refused_later for one in self.deliveries[key].changes)
         standing = Standing.REFUSED if is_refused else Standing.ANCHORED
-        return Taken(key, (), standing, code="records.other_custodian" if is_refused else "")
+        return AcceptedBatch(key, (), standing, code="records.other_custodian" if is_refused else "")
 
-    async def settled(self, key: bytes) -> Taken | None:
+    async def settled(self, key: bytes) -> AcceptedBatch | None:
         self.undecided.discard(key)
         return await self.standing(key)
 
@@ -102,7 +102,7 @@ def follow(hospital: Hospital, road: KeepingRoad, tmp_path: Path, monkeypatch: p
     @asynccontextmanager
     async def open_(
         on_ledger: Collection[str] = (), is_confirmed: bool = False, **said: Any
-    ) -> AsyncIterator[Rounds]:
+    ) -> AsyncIterator[SyncLoop]:
         source = Source(url=hospital.base, **said)
 
         async def opted_out(patient: Any) -> bool:

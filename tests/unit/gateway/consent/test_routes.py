@@ -21,10 +21,10 @@ from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.records.records import PATIENTS
-from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import DRAFTS_PER_PATIENT_MAX, Drafts
 from consilium.gateway.consent.routes import routes
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
@@ -41,12 +41,12 @@ class Endpoint:
 
     care: MemoryNetwork
     http: TestClient[Any, Any]
-    askers: dict[str, Asker]
+    askers: dict[str, FhirRequester]
     dora: Wallet
     sam: Wallet
-    accountings: Accountings = field(default_factory=Accountings)
+    accountings: AccountingCache = field(default_factory=AccountingCache)
 
-    async def asker(self, token: str) -> Asker:
+    async def asker(self, token: str) -> FhirRequester:
         if token not in self.askers:
             raise Refused("gateway.unauthorised")
         return self.askers[token]
@@ -75,7 +75,9 @@ async def endpoint(tmp_path: Path) -> AsyncIterator[Endpoint]:
             clock_ms=care.node.clock.now_ms,
             sender=dora.identity,
         )
-        made = Endpoint(care, None, {"dora": Asker(on_shift), "petra": Asker(care.patient)}, dora, sam)  # type: ignore[arg-type]
+        made = Endpoint(
+            care, None, {"dora": FhirRequester(on_shift), "petra": FhirRequester(care.patient)}, dora, sam
+        )  # type: ignore[arg-type]
         app = application(routes(made, Drafts(tmp_path / "consents"), made.accountings))
         async with TestClient(TestServer(app)) as made.http:
             yield made

@@ -12,10 +12,10 @@ from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.gateway.app.server import routes_of
 from consilium.gateway.charts.cache import OpenCharts
-from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.consent.routes import routes
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
 from consilium.testkit.memory.network import later, network, staff
 
@@ -39,10 +39,10 @@ ASKED = (
 class One:
     """Whoever asks is the same practitioner."""
 
-    def __init__(self, asker: Asker) -> None:
+    def __init__(self, asker: FhirRequester) -> None:
         self.one = asker
 
-    async def asker(self, token: str) -> Asker:
+    async def asker(self, token: str) -> FhirRequester:
         return self.one
 
 
@@ -58,13 +58,13 @@ async def test_hidden_records_change_no_byte(tmp_path: Any, purpose: str) -> Non
         await records.enrol(care.north, "patient", nora)
         await records.open_compartments(care.session(nora), nora, care.north.identity, lambda kept: None)
         await care.tick()
-        dora = One(Asker(care.session(await staff(care.south, "dora"))))
+        dora = One(FhirRequester(care.session(await staff(care.south, "dora"))))
         charts = OpenCharts([care.rpc], clock_ms=care.node.clock.now_ms)  # type: ignore[list-item]
 
         async def health() -> dict[str, Any]:
             return {"healthy": True}
 
-        deciding = routes(dora, Drafts(tmp_path), Accountings())
+        deciding = routes(dora, Drafts(tmp_path), AccountingCache())
         app = application(routes_of(dora, charts, health, deciding), base="https://clinic.example/fhir")
         async with TestClient(TestServer(app)) as http:
             for path in ASKED:

@@ -10,15 +10,15 @@ from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
 from consilium.gateway.app.server import SERVED, routes_of
-from consilium.gateway.bulk.wiring import Hospital, Lists
+from consilium.gateway.bulk.wiring import BulkOperations, Hospital
 from consilium.gateway.consent import routes as deciding
-from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.core.capability import statement
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.responses import decode, encode
 from consilium.gateway.writes import routes as writing
-from consilium.gateway.writes.fresh import Fresh
+from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ingest.validation.structure import check_resource
 from tests.unit.gateway.endpoints import (
     HOSPITAL,
@@ -58,11 +58,11 @@ def app(tmp_path: Path) -> web.Application:
     async def health() -> dict[str, Any]:
         return {}
 
-    lists = Lists(Hospital(tmp_path), charts, HOSPITAL, lambda: RECORDED_MS)
-    decisions = deciding.routes(askers, Drafts(tmp_path), Accountings())
+    lists = BulkOperations(Hospital(tmp_path), charts, HOSPITAL, lambda: RECORDED_MS)
+    decisions = deciding.routes(askers, Drafts(tmp_path), AccountingCache())
     news = subscriptions_of(tmp_path, askers, charts)
     road: Any = None
-    written = writing.routes(askers, charts, road, Fresh(road, charts, HOSPITAL, HOSPITAL, lambda: 0))
+    written = writing.routes(askers, charts, road, PendingWrites(road, charts, HOSPITAL, HOSPITAL, lambda: 0))
     return application(routes_of(askers, charts, health, news, decisions, lists.routes(askers), written))
 
 

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from consilium.gateway.app.dev_auth import OneAsker
+from consilium.gateway.app.dev_auth import DevAuthenticator
 from consilium.gateway.core.purpose import for_purpose
-from consilium.gateway.rest.authentication import TOKEN_CHARS_MAX, who_asks
+from consilium.gateway.rest.authentication import TOKEN_CHARS_MAX, authenticate_request
 from consilium.ledger.errors import Refused
 from tests.unit.gateway.endpoints import TOKEN, FakeAskers
 
@@ -28,9 +28,9 @@ from tests.unit.gateway.endpoints import TOKEN, FakeAskers
     ],
 )
 async def test_whoever_has_no_token_logs_in_again(header):
-    askers = OneAsker(FakeAskers().one, TOKEN)
+    askers = DevAuthenticator(FakeAskers().one, TOKEN)
     with pytest.raises(Refused) as refused:
-        await who_asks(SimpleNamespace(headers={"Authorization": header}), askers)
+        await authenticate_request(SimpleNamespace(headers={"Authorization": header}), askers)
     assert refused.value.code == "gateway.unauthorised"
 
 

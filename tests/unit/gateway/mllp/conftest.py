@@ -7,9 +7,9 @@ import itertools
 import pytest
 
 from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.handler import Taking
+from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.message_store import Standing
-from consilium.gateway.mllp.record_ids import Names
+from consilium.gateway.mllp.record_ids import RecordIds
 from tests.unit.gateway.mllp.road import FakeRoad
 
 
@@ -21,8 +21,8 @@ class Desk:
         self.standing = Standing(folder / "messages.sqlite")
         self.claims = []
         clock = itertools.count(1_750_000_000_000, 1_000)
-        self.taking = Taking(
-            self.road, Names(bytes(32)), self.standing, lambda: next(clock), self.claims.append
+        self.taking = MessageHandler(
+            self.road, RecordIds(bytes(32)), self.standing, lambda: next(clock), self.claims.append
         )
 
     async def answer(self, text: str | bytes) -> str:

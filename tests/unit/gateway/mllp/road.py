@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import json
 
-from consilium.ingest.queue.api import Delivery, Taken
+from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch
 from consilium.ledger.errors import Refused
 
 
 class FakeRoad:
     def __init__(self) -> None:
-        self.deliveries: dict[bytes, Delivery] = {}
+        self.deliveries: dict[bytes, IngestionBatch] = {}
         self.records: dict[str, dict] = {}
         self.errors: set[str] = set()
         self.gone: set[str] = set()
         self.refusal: Refused | None = None
 
-    async def take(self, delivery: Delivery) -> Taken:
+    async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
         if self.refusal is not None:
             raise self.refusal
         if delivery.key not in self.deliveries:
@@ -32,10 +32,10 @@ class FakeRoad:
             self.deliveries[delivery.key] = delivery
             for one in delivery.changes:
                 self._change(one)
-        return Taken(delivery.key, tuple(None for _ in delivery.changes))
+        return AcceptedBatch(delivery.key, tuple(None for _ in delivery.changes))
 
-    async def standing(self, key: bytes) -> Taken | None:
-        return Taken(key, ()) if key in self.deliveries else None
+    async def standing(self, key: bytes) -> AcceptedBatch | None:
+        return AcceptedBatch(key, ()) if key in self.deliveries else None
 
     async def find(self, record: bytes) -> None:
         return None

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.gateway.mllp import frames
-from consilium.gateway.mllp.frames import Frame, Frames
+from consilium.gateway.mllp.frames import Frame, FrameParser
 from consilium.ledger.errors import Refused
 
 ONE, TWO = b"MSH|^~\\&|A\rPID|1\r", b"MSH|^~\\&|B\nNTE|1||a\x0bb\n"
@@ -18,14 +18,14 @@ ONE, TWO = b"MSH|^~\\&|A\rPID|1\r", b"MSH|^~\\&|B\nNTE|1||a\x0bb\n"
 def test_any_packets(cuts, between):
     stream = b"x\x0b" + ONE + b"\x1c" + between + b"\x0b" + TWO + b"\x1c\r"
     places = [0, *sorted(cuts), len(stream)]
-    reader = Frames()
+    reader = FrameParser()
     found = [one for start, end in pairwise(places) for one in reader.feed(stream[start:end])]
     assert found == [Frame(ONE), Frame(TWO)]
     assert not reader.is_waiting
 
 
 def test_a_message_that_begins_before_the_last_one_ended():
-    assert [*Frames().feed(b"\x0bMSH|1\r\x0bMSH|2\r\x1c\r")] == [
+    assert [*FrameParser().feed(b"\x0bMSH|1\r\x0bMSH|2\r\x1c\r")] == [
         Frame(b"MSH|1\r", is_cut=True),
         Frame(b"MSH|2\r"),
     ]
@@ -33,11 +33,11 @@ def test_a_message_that_begins_before_the_last_one_ended():
 
 def test_limits(monkeypatch):
     monkeypatch.setattr(frames, "MESSAGE_BYTES_MAX", 100)
-    reader = Frames()
+    reader = FrameParser()
     with pytest.raises(Refused, match=r"mllp\.too_large"):
         [*reader.feed(b"\x0bMSH|" + bytes(100))]
     assert reader.begun.startswith(b"MSH|")
-    reader = Frames()
+    reader = FrameParser()
     assert [*reader.feed(b"\r\n" * 100_000)] == []
     assert not reader.is_waiting
     assert [*reader.feed(b"GET / HTTP/1.1\r\n" * 4_000)] == []

@@ -16,7 +16,7 @@ from consilium.client.crypto.envelope import HeaderFields, SignedHeader
 from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.operations.records.corrections import newest_lines
-from consilium.gateway.charts.assembly import arrange
+from consilium.gateway.charts.assembly import assemble_chart
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.records import _written
 from consilium.gateway.search import routes
@@ -59,7 +59,7 @@ def store(resources: list[dict[str, Any]], hidden: set[int], *, with_hidden: boo
             header = SignedHeader(fields, len(raw), bytes(32), bytes(64))
             opened.append((Opened(record_id(number), raw, header), DECISION))
     standing = {one.record for one in newest_lines(lines, lines)}
-    arranged = arrange(CHAIN, PATIENT, CLINIC, _written(lines, standing, opened))
+    arranged = assemble_chart(CHAIN, PATIENT, CLINIC, _written(lines, standing, opened))
     return OpenChart(PATIENT, arranged.entries, UNTIL_MS, arranged.older)
 
 

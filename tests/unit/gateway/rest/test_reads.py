@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from consilium.gateway.charts.assembly import Written
+from consilium.gateway.charts.assembly import ChartRecord
 from consilium.gateway.rest import reads
 from consilium.ingest.validation.structure import check_resource
 from tests.unit.gateway.endpoints import (
@@ -81,7 +81,7 @@ async def test_the_original_is_one_request_away(fhir_endpoint: FhirEndpoint) -> 
 
 
 async def test_a_file_is_read_as_it_is_and_shown_by_no_browser() -> None:
-    page = Written(record_id("page"), HOSPITAL, 1, b"<script>", "Binary", media_type="text/html")
+    page = ChartRecord(record_id("page"), HOSPITAL, 1, b"<script>", "Binary", media_type="text/html")
     async with served(FakeCharts([chart_of([page])])) as endpoint:
         await endpoint.get(f"Patient/{WHO}")
         place = f"Binary/{page.record.hex()}"

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from consilium.gateway.charts.assembly import Written
+from consilium.gateway.charts.assembly import ChartRecord
 from consilium.gateway.search import includes
 from consilium.gateway.search.bundles import bundle_of
 from consilium.gateway.search.cursors import CURSOR_CHARS_MAX, Cursors, Place
@@ -22,7 +22,7 @@ PERSON = {"resourceType": "Patient", "id": "p", "name": [{"family": "Ada"}], "ge
 def recorded(*resources, first=0):
     """Records in this order, as one hospital wrote them."""
     return [
-        Written(
+        ChartRecord(
             record=record_id(number),
             author=HOSPITAL,
             recorded_ms=RECORDED_MS + number,

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import pytest
 
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from tests.unit.gateway.endpoints import PATIENT, FakeSession
 
 pytestmark = pytest.mark.integration
@@ -80,7 +80,7 @@ async def test_a_search_without_a_patient_looks_into_open_charts(fhir_endpoint):
 
 
 async def test_the_chart_of_a_launch_is_searched(fhir_endpoint):
-    fhir_endpoint.askers.one = Asker(FakeSession(), patient=PATIENT)
+    fhir_endpoint.askers.one = FhirRequester(FakeSession(), patient=PATIENT)
     assert matched(await fhir_endpoint.get("Condition"))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consilium.gateway.search import quantities, references, texts, tokens
-from consilium.gateway.search.wanting import plain, split
+from consilium.gateway.search.predicates import plain, split
 from consilium.ledger.errors import Refused
 
 BASE = "https://hospital.example/fhir"

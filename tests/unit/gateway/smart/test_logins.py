@@ -14,7 +14,7 @@ from consilium.client.operations.identity import sessions
 from consilium.client.operations.records import records
 from consilium.contracts.people import identity
 from consilium.gateway.smart.logins import LOGIN_S
-from consilium.gateway.smart.shifts import SHIFT_MS
+from consilium.gateway.smart.session_keys import SHIFT_MS
 from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
 

@@ -10,7 +10,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from consilium.appkit.staff_actions import Act, Desk
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
 from consilium.gateway.staff import actions
 from consilium.ledger.errors import Refused
@@ -41,11 +41,11 @@ async def test_who_acts(token: str, body: Any, status: int, tmp_path: Path) -> N
         dora = await staff(care.south, "dora")
 
         class Askers:
-            async def asker(self, token: str) -> Asker:
+            async def asker(self, token: str) -> FhirRequester:
                 if token == "eve":
                     raise Refused("gateway.unauthorised")
                 session = type(care.south)(care.rpc, care.harness.genesis, dora)
-                return Asker(session, automated=token == "robot")
+                return FhirRequester(session, automated=token == "robot")
 
         routes = actions.routes(Askers(), care.south, tmp_path, {"visits": {"add": Act(Asked, add)}})
         async with TestClient(TestServer(application(routes))) as http:

@@ -18,11 +18,11 @@ from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.emergency import Declare
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
-from consilium.gateway.staff import draft_store, erasure, unfinished
+from consilium.gateway.staff import draft_store, draft_texts, erasure
 from consilium.gateway.staff.patients import Patients
-from consilium.gateway.staff.routes import Staffroom
+from consilium.gateway.staff.routes import StaffWorkspace
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, later, network, staff
@@ -46,10 +46,10 @@ class Room:
         rpc, genesis = self.care.rpc, self.care.harness.genesis
         return Session(rpc, genesis, who, clock_ms=self.care.node.clock.now_ms)  # type: ignore[arg-type]
 
-    async def asker(self, token: str) -> Asker:
+    async def asker(self, token: str) -> FhirRequester:
         if token not in ("dora", "sam"):
             raise Refused("gateway.unauthorised")
-        return Asker(self.session(getattr(self, token)), name=token)
+        return FhirRequester(self.session(getattr(self, token)), name=token)
 
     async def ask(
         self, method: str, path: str, body: Any = None, status: int = 200, token: str = "dora"
@@ -66,7 +66,7 @@ async def room(tmp_path: Path) -> AsyncIterator[Room]:
     async with network() as care:
         made = Room(care, await staff(care.south, "dora"), await staff(care.south, "sam"), tmp_path)
         people = [(made.dora.identity, "Dora"), (made.sam.identity, "Sam")]
-        routes = Staffroom(made, care.south, tmp_path, lambda: people).routes()
+        routes = StaffWorkspace(made, care.south, tmp_path, lambda: people).routes()
         async with TestClient(TestServer(application(routes))) as made.http:
             yield made
 
@@ -115,7 +115,7 @@ async def test_what_was_written_is_there_again_for_its_writer_alone(room: Room) 
     assert await room.ask("GET", "unfinished") == [PATIENT]
     assert await room.ask("GET", f"unfinished/{PATIENT}") == first
     assert await room.ask("GET", f"unfinished/{PATIENT}", token="sam") is None
-    files = list((room.folder / unfinished.FOLDER).iterdir())
+    files = list((room.folder / draft_texts.FOLDER).iterdir())
     assert len(files) == 1
     assert b"Slept" not in files[0].read_bytes()
     assert files[0].stat().st_mode & 0o777 == 0o600
@@ -195,7 +195,7 @@ async def test_what_is_about_an_erased_patient_is_gone(room: Room) -> None:
 
 async def test_what_is_kept_ends_and_is_bounded(room: Room) -> None:
     now_s = [0.0]
-    kept = draft_store.Shelf(
+    kept = draft_store.DraftStore(
         room.folder / "small",
         room.care.south.wallet,
         draft_store.Limits(life_s=60, bytes_max=8, own_max=1, files_max=2),

@@ -20,11 +20,11 @@ from typing import Any
 from aiohttp import web
 
 from consilium.client.rpc import Cursor
-from consilium.client.rpc.answers import EventAt
+from consilium.client.rpc.results import EventAt
 from consilium.contracts.records import records
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.consent.drafts import Drafts
-from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.core.subscribers import Subscriber
 from consilium.gateway.subscriptions import requests, sender, topics, wiring
 from consilium.ledger import codec
@@ -63,10 +63,10 @@ class FakeLedger:
             raise Refused("rpc.unreachable")
         return self.bundles[bundle]
 
-    async def readable(self, asker: Asker, wanted: Sequence[bytes]) -> set[bytes]:
+    async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
         return {*wanted} - self.closed
 
-    async def may_see_accounting(self, asker: Asker, patient: bytes) -> bool:
+    async def may_see_accounting(self, asker: FhirRequester, patient: bytes) -> bool:
         return False
 
 
@@ -111,7 +111,7 @@ class NewsCharts(FakeCharts):
     def note_news(self, patient: bytes) -> None:
         pass
 
-    def is_behind(self, asker: Asker, patient: bytes) -> bool:
+    def is_behind(self, asker: FhirRequester, patient: bytes) -> bool:
         return self.is_late
 
 
@@ -128,7 +128,7 @@ class Subscribers:
     def stands(self, who: Subscriber) -> bool:
         return not self.gone
 
-    async def again(self, who: Subscriber) -> Asker | None:
+    async def again(self, who: Subscriber) -> FhirRequester | None:
         return None if self.gone else self.askers.one
 
 

@@ -320,7 +320,7 @@ async def test_what_is_off_can_be_switched_on_and_makes_room(
 
 async def test_a_heartbeat_says_that_all_is_well(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sender, "CHECKED_S", 0.01)
-    monkeypatch.setattr(sender._Courier, "quiet_s", lambda *_: 0.0)
+    monkeypatch.setattr(sender._DeliveryState, "quiet_s", lambda *_: 0.0)
     async with desk(tmp_path, monkeypatch) as one:
         await one.subscribe(heartbeat_s=10)
         told = await one.hook.next("heartbeat")

@@ -8,7 +8,7 @@ import pytest
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from consilium.gateway.subscriptions.requests import Asked
-from consilium.gateway.subscriptions.webhooks import Hooks
+from consilium.gateway.subscriptions.webhooks import WebhookClient
 from consilium.ledger.errors import Refused
 from tests.unit.gateway.subscriptions.desk import hook
 
@@ -50,11 +50,11 @@ class Names(AbstractResolver):
     ],
 )
 def test_what_is_inside_is_not_called(address: str) -> None:
-    assert not Hooks([], is_tried=False).may_call(address)
+    assert not WebhookClient([], is_tried=False).may_call(address)
 
 
 def test_what_is_listed_or_outside_is_called() -> None:
-    hooks = Hooks(["10.20.0.0/16"], is_tried=False)
+    hooks = WebhookClient(["10.20.0.0/16"], is_tried=False)
     assert hooks.may_call("10.20.3.4")
     assert hooks.may_call("::ffff:10.20.3.4")
     assert not hooks.may_call("10.21.0.1")
@@ -76,7 +76,7 @@ def test_what_is_listed_or_outside_is_called() -> None:
 )
 def test_an_address_that_is_no_hook_is_refused_at_once(endpoint: str) -> None:
     with pytest.raises(Refused, match=r"gateway\.hook_refused"):
-        Hooks([], is_tried=False).require(endpoint)
+        WebhookClient([], is_tried=False).require(endpoint)
 
 
 @pytest.mark.integration
@@ -85,7 +85,7 @@ async def test_the_connection_goes_to_what_was_checked() -> None:
         port = address.partition("127.0.0.1:")[2]
         named = Asked("", f"https://hook.example:{port}")
         for addresses in (("127.0.0.1",), ("127.0.0.2", "127.0.0.1")):
-            hooks = Hooks(["127.0.0.2/32"], is_tried=False, resolver=Names(*addresses))
+            hooks = WebhookClient(["127.0.0.2/32"], is_tried=False, resolver=Names(*addresses))
             assert "resolves to an address inside" in await hooks.post(named, b"{}")
             await hooks.close()
         assert taker.got.empty()
@@ -95,7 +95,7 @@ async def test_the_connection_goes_to_what_was_checked() -> None:
 async def test_a_redirection_is_not_followed() -> None:
     async with hook() as (taker, address), hook() as (other, elsewhere):
         taker.answers, taker.location = [307], elsewhere
-        hooks = Hooks([], is_tried=True)
+        hooks = WebhookClient([], is_tried=True)
         assert "redirects are not followed" in await hooks.post(Asked("", address), b"{}")
         assert other.got.empty()
         await hooks.close()
@@ -103,7 +103,7 @@ async def test_a_redirection_is_not_followed() -> None:
 
 @pytest.mark.integration
 async def test_it_says_why_a_hook_failed() -> None:
-    hooks = Hooks([], is_tried=True)
+    hooks = WebhookClient([], is_tried=True)
     async with hook() as (taker, address):
         taker.answers = [418]
         assert await hooks.post(Asked("", address), b"{}") == "The webhook returned status 418."

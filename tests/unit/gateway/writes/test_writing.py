@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from consilium.config.loader import load_config
-from consilium.gateway.charts.assembly import ORIGIN, Written
+from consilium.gateway.charts.assembly import ORIGIN, ChartRecord
 from consilium.gateway.smart import scopes
 from consilium.gateway.writes import incoming, routes
-from consilium.gateway.writes.fresh import Fresh
+from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ingest.queue import wiring
-from consilium.ingest.queue.pipeline import Receiving
+from consilium.ingest.queue.pipeline import IngestionPipeline
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import empty_network
 from tests.unit.gateway.endpoints import FakeCharts, FhirEndpoint, chart_of, served
@@ -30,7 +30,7 @@ PATCH = {"Content-Type": "application/json-patch+json"}
 @dataclass
 class Desk:
     endpoint: FhirEndpoint
-    road: Receiving
+    road: IngestionPipeline
     who: str
 
     @property
@@ -61,7 +61,9 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
         await care.admit_petra()
         patient = care.petra.identity
         charts = FakeCharts([chart_of(patient=patient)])
-        fresh = Fresh(road, charts, care.north.chain_id, care.north.identity, lambda: 1_700_000_000_000)
+        fresh = PendingWrites(
+            road, charts, care.north.chain_id, care.north.identity, lambda: 1_700_000_000_000
+        )
         parts = lambda askers, charts: routes.routes(askers, charts, road, fresh)  # noqa: E731
         async with served(charts, parts, fresh) as endpoint:
             endpoint.askers.one = replace(endpoint.askers.one, session=care.north)
@@ -261,7 +263,8 @@ async def test_an_application_writes_what_it_may_and_about_whom(desk: Desk) -> N
 async def test_what_another_institution_wrote_only_that_one_corrects(desk: Desk) -> None:
     theirs = desk.pulse(identifier=[{"system": "urn:lab", "value": "7"}])
     chart = chart_of(
-        [Written(b"R" * 16, b"H" * 16, 1, json.dumps(theirs).encode(), "Observation")], patient=desk.patient
+        [ChartRecord(b"R" * 16, b"H" * 16, 1, json.dumps(theirs).encode(), "Observation")],
+        patient=desk.patient,
     )
     desk.endpoint.charts.by_patient[desk.patient] = chart
     await desk.endpoint.get(f"Patient/{desk.who}")

@@ -14,7 +14,7 @@ import pytest
 from consilium.client.operations.network.history import records_of
 from consilium.client.operations.records import erasure
 from consilium.client.wallet import Wallet
-from consilium.ingest.intake import BundleFile, Intake, Taken
+from consilium.ingest.intake import BundleFile, FileImportResult, Intake
 from consilium.ingest.matching.deduplication import _content, _value
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ledger.errors import Refused
@@ -52,7 +52,7 @@ class Desk:
         self.count = 0
         self.base = ""
 
-    async def take(self, *records: dict[str, Any], again: bool = False, **requests: Any) -> Taken:
+    async def take(self, *records: dict[str, Any], again: bool = False, **requests: Any) -> FileImportResult:
         self.count += 1
         path = self.folder / f"{self.count}.json"
         kind = "transaction" if requests else "searchset"

@@ -8,7 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from consilium.ingest.matching.journal import Confirmation, IntakeJournal, KnownPerson, Noted, Recorded
+from consilium.ingest.matching.journal import (
+    Confirmation,
+    IntakeJournal,
+    KnownPerson,
+    RecordFingerprint,
+    StartedImport,
+)
 from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 from consilium.ledger.errors import Refused
@@ -44,11 +50,11 @@ def test_an_account_is_one_persons_for_ever(path: Path) -> None:
 def test_a_file_is_known_again_and_whether_its_import_was_done(path: Path) -> None:
     assert IntakeJournal(path).imports(FILE) == []
     IntakeJournal(path).begin(FILE, ACCOUNT, BUNDLE)
-    assert IntakeJournal(path).imports(FILE) == [Noted(BUNDLE, ACCOUNT, done=False)]
+    assert IntakeJournal(path).imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, done=False)]
     IntakeJournal(path).finish(BUNDLE)
     IntakeJournal(path).begin(FILE, ACCOUNT, OTHER)
     assert sorted(IntakeJournal(path).imports(FILE)) == sorted(
-        [Noted(OTHER, ACCOUNT, done=False), Noted(BUNDLE, ACCOUNT, done=True)]
+        [StartedImport(OTHER, ACCOUNT, done=False), StartedImport(BUNDLE, ACCOUNT, done=True)]
     )
     assert IntakeJournal(path).imports(b"g" * 32) == []
 
@@ -72,7 +78,7 @@ def test_what_is_forgotten_leaves_the_file(path: Path) -> None:
         for number in range(40):  # many pages
             journal.begin(file, account, account[:1] + bytes(14) + bytes((number,)))
     journal.close(b"a" + bytes(15), b"what Ada signed" * 300)
-    recorded = Recorded(b"a record's own id", b"mark of its name", b"mark of the text", b"", 0, b"")
+    recorded = RecordFingerprint(b"a record's own id", b"mark of its name", b"mark of the text", b"", 0, b"")
     journal.note_recorded(
         ACCOUNT, ACCOUNT[:1] + bytes(15), [recorded], {recorded.record: b"what was before it"}
     )
@@ -122,7 +128,7 @@ def test_what_the_released_program_wrote_stays_and_it_can_read_on(path: Path) ->
     journal = IntakeJournal(path)
     assert journal.known(ACCOUNT) == KnownPerson(ACCOUNT, ADA)
     assert journal.known_by(ADA) == [KnownPerson(ACCOUNT, ADA)]
-    assert journal.imports(FILE) == [Noted(BUNDLE, ACCOUNT, done=False, closing=b"signed")]
+    assert journal.imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, done=False, closing=b"signed")]
     journal.note_known(KnownPerson(ACCOUNT, ADA, (RecordNumber(BOB, "here"),), NORTHFIELD))
     with contextlib.closing(sqlite3.connect(path)) as old, old:
         assert old.execute("SELECT person FROM account WHERE identity = ?", (ACCOUNT,)).fetchone() == (ADA,)

@@ -16,7 +16,12 @@ from hypothesis import given, settings, strategies as st
 
 from consilium.ingest.intake import BundleFile
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.patient_matching import REASON_CHARS_MAX, Owner, Whose, Word
+from consilium.ingest.matching.patient_matching import (
+    REASON_CHARS_MAX,
+    MatchedPatient,
+    OperatorChoice,
+    PatientMatcher,
+)
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey, released_key, says_who
 from consilium.ledger.errors import Refused
@@ -68,8 +73,10 @@ class Hospital:
     def known(self, key: PatientKey) -> bytes | None:
         return self.wallets.get(key)
 
-    def take(self, *files: BundleFile, word: Word | None = None) -> list[tuple[bytes, Owner]]:
-        whose = Whose(self, self.journal, self.systems, word)
+    def take(
+        self, *files: BundleFile, word: OperatorChoice | None = None
+    ) -> list[tuple[bytes, MatchedPatient]]:
+        whose = PatientMatcher(self, self.journal, self.systems, word)
         for file in files:
             whose.owner(file)
         taken = []
@@ -85,15 +92,15 @@ class Hospital:
             taken.append((identity, owner))
         return taken
 
-    def account(self, file: BundleFile, word: Word | None = None) -> bytes:
+    def account(self, file: BundleFile, word: OperatorChoice | None = None) -> bytes:
         ((identity, _),) = self.take(file, word=word)
         return identity
 
-    def notes(self, file: BundleFile, word: Word | None = None) -> tuple[str, ...]:
+    def notes(self, file: BundleFile, word: OperatorChoice | None = None) -> tuple[str, ...]:
         ((_, owner),) = self.take(file, word=word)
         return owner.notes
 
-    def refused(self, code: str, *files: BundleFile, word: Word | None = None) -> str:
+    def refused(self, code: str, *files: BundleFile, word: OperatorChoice | None = None) -> str:
         before = (dict(self.wallets), self._rows())
         with pytest.raises(Refused) as refusal:
             self.take(*files, word=word)
@@ -167,21 +174,23 @@ def test_who_knows_the_person_confirms_them_and_why_is_kept(hospital: Hospital) 
     ada = hospital.account(chart(ADA, number("A-1001")))
     other = ({"family": "Jones", "given": ["Ada"]}, "1952-02-03", "female")
     file = chart(other, number("A-1001"))
-    assert hospital.account(file, Word(reason="passport seen, clerk's error")) == ada
+    assert hospital.account(file, OperatorChoice(reason="passport seen, clerk's error")) == ada
     ((kept, differing, reason, _),) = hospital.journal.confirmations(ada)
     assert (kept, differing) == (file.sha256, "Patient.birthDate, Patient.name")
     assert reason == "passport seen, clerk's error"
     assert hospital.notes(chart(other, number("A-1001"), note=1)) == ()
-    assert hospital.account(chart(other, number("A-1001"), note=2), Word(reason="not needed")) == ada
+    assert (
+        hospital.account(chart(other, number("A-1001"), note=2), OperatorChoice(reason="not needed")) == ada
+    )
     assert len(hospital.journal.confirmations(ada)) == 1
     with pytest.raises(Refused, match=r"cli\.bad_value"):
-        Word(reason="x" * (REASON_CHARS_MAX + 1))
+        OperatorChoice(reason="x" * (REASON_CHARS_MAX + 1))
 
 
 def test_a_number_that_was_given_to_another_person_finds_each(hospital: Hospital) -> None:
     ada = hospital.account(chart(ADA, number("A-1001")))
     hospital.refused("bundle.person_differs", chart(BOB, number("A-1001")))
-    bob = hospital.account(chart(BOB, number("A-1001")), Word(new=True))
+    bob = hospital.account(chart(BOB, number("A-1001")), OperatorChoice(new=True))
     assert bob != ada
     assert [hospital.account(chart(who, number("A-1001"), note=1)) for who in (ADA, BOB)] == [ada, bob]
     third = ({"family": "Eastwood"}, "1980-01-02", "male")
@@ -221,8 +230,8 @@ def test_without_a_number_a_file_is_a_new_patients_once(hospital: Hospital) -> N
     assert "no unique medical record number" in owner.notes[0]
     assert hospital.account(file) == ada
     assert hospital.account(chart(ADA, note=1)) != ada  # nothing is found by name and birth date
-    assert hospital.account(chart(ADA, note=2), Word(patient=ada)) == ada
-    assert hospital.account(chart(ADA, number("A-1001")), Word(patient=ada)) == ada
+    assert hospital.account(chart(ADA, note=2), OperatorChoice(patient=ada)) == ada
+    assert hospital.account(chart(ADA, number("A-1001")), OperatorChoice(patient=ada)) == ada
     assert hospital.account(chart(ADA, number("A-1001"), note=1)) == ada
 
 
@@ -230,12 +239,14 @@ def test_an_account_that_somebody_names_must_be_the_persons(hospital: Hospital) 
     ada, bob = (
         hospital.account(chart(who, number(value))) for who, value in ((ADA, "A-1001"), (BOB, "A-2002"))
     )
-    detail = hospital.refused("bundle.another_patient", chart(BOB), word=Word(patient=ada))
+    detail = hospital.refused("bundle.another_patient", chart(BOB), word=OperatorChoice(patient=ada))
     assert "Patient.birthDate, Patient.gender and Patient.name" in detail
-    hospital.refused("bundle.person_unclear", chart(ADA), word=Word(patient=bytes(16)))
-    (told,) = hospital.notes(chart(ADA, number("A-9"), note=1), Word(patient=ada))
+    hospital.refused("bundle.person_unclear", chart(ADA), word=OperatorChoice(patient=bytes(16)))
+    (told,) = hospital.notes(chart(ADA, number("A-9"), note=1), OperatorChoice(patient=ada))
     assert "Patient.identifier" in told
-    assert hospital.account(chart(BOB, note=3), Word(patient=ada, reason="charts were swapped")) == ada
+    assert (
+        hospital.account(chart(BOB, note=3), OperatorChoice(patient=ada, reason="charts were swapped")) == ada
+    )
     assert bob in hospital.wallets.values()
 
 
@@ -244,9 +255,9 @@ def test_the_wrong_wallet_is_noticed_where_little_is_known(hospital: Hospital) -
         return chart(({"family": family}, born, None))
 
     ada = hospital.account(named("Northfield"))
-    hospital.refused("bundle.another_patient", named("Southgate"), word=Word(patient=ada))
-    assert hospital.account(named("Northfield", "1951-02-03"), Word(patient=ada)) == ada
-    assert len(hospital.notes(named("Jones", "1951-02-03"), Word(patient=ada))) == 1
+    hospital.refused("bundle.another_patient", named("Southgate"), word=OperatorChoice(patient=ada))
+    assert hospital.account(named("Northfield", "1951-02-03"), OperatorChoice(patient=ada)) == ada
+    assert len(hospital.notes(named("Jones", "1951-02-03"), OperatorChoice(patient=ada))) == 1
 
 
 def test_a_wallet_that_is_elsewhere_opens_no_second_account(hospital: Hospital) -> None:
@@ -254,7 +265,7 @@ def test_a_wallet_that_is_elsewhere_opens_no_second_account(hospital: Hospital) 
     hospital.wallets.clear()
     for file in (chart(ADA, number("A-1001")), chart(ADA, number("A-1001"), note=1)):
         assert ada.hex() in hospital.refused("bundle.person_unclear", file)
-    assert hospital.account(chart(ADA, number("A-1001"), note=1), Word(new=True)) != ada
+    assert hospital.account(chart(ADA, number("A-1001"), note=1), OperatorChoice(new=True)) != ada
 
 
 def test_a_wallet_in_the_folder_is_found_without_the_journal(hospital: Hospital, tmp_path: Path) -> None:
@@ -295,7 +306,7 @@ def test_an_account_under_something_else_is_found_when_somebody_says_so(hospital
     detail = hospital.refused("bundle.person_unclear", chart(ADA, card, number("A-1001"), note=1))
     for way in ("--confirm-person", "--patient new", ada.hex()):
         assert way in detail
-    assert hospital.account(chart(ADA, card, note=2), Word(reason="asked her")) == ada
+    assert hospital.account(chart(ADA, card, note=2), OperatorChoice(reason="asked her")) == ada
     assert len(hospital.journal.confirmations(ada)) == 1
     assert hospital.account(chart(ADA, card, note=3)) == ada  # person and birth date agree
     assert hospital.account(chart(BOB, card)) != ada  # his daughter's card
@@ -315,7 +326,7 @@ def test_an_account_under_a_placeholder_stops_nobody_and_is_told(hospital: Hospi
     ((bob, owner),) = hospital.take(chart(BOB, nobody, number("A-2002")))
     assert bob != ada
     assert ada.hex() in owner.notes[0]
-    assert hospital.account(chart(ADA, nobody, number("A-1001")), Word(patient=ada)) == ada
+    assert hospital.account(chart(ADA, nobody, number("A-1001")), OperatorChoice(patient=ada)) == ada
     assert hospital.account(chart(ADA, nobody, note=1)) == ada
 
 
@@ -328,9 +339,9 @@ def test_a_system_that_the_institution_names_finds_its_old_accounts(hospital: Ho
 
 def test_an_old_account_under_a_resources_address_needs_its_wallet_and_a_word(hospital: Hospital) -> None:
     ada = _released(hospital, chart(ADA))
-    assert hospital.account(chart(ADA, note=1), Word(patient=ada)) == ada
+    assert hospital.account(chart(ADA, note=1), OperatorChoice(patient=ada)) == ada
     other = chart(ADA, number("A-1001"))
-    assert hospital.account(other, Word(patient=ada)) == ada
+    assert hospital.account(other, OperatorChoice(patient=ada)) == ada
 
 
 # --- real charts ------------------------------------------------------------------------------------------------------

@@ -23,11 +23,11 @@ from consilium.gateway.mllp import message_store as messages
 from consilium.gateway.mllp.handler import SOURCE as SOURCE_OF_MESSAGES
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
 from consilium.ingest.queue import wiring
-from consilium.ingest.queue.api import Change, Delivery, Standing, Taken
+from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, Standing
 from consilium.ingest.queue.database import INBOX_FILE
 from consilium.ingest.queue.erasure import clear_erased
-from consilium.ingest.queue.inbox import Inbox, Known, Named, Row
-from consilium.ingest.queue.pipeline import Receiving, recording_beside
+from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
+from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.demographics import SALT_BYTES, read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
@@ -58,9 +58,9 @@ def pulse(beats: int, identifier: str = "7", whose: str = "Patient/1", **more: A
     return json.dumps(value | {"subject": {"reference": whose}, "valueInteger": beats} | more).encode()
 
 
-def delivery(*changes: Change, source: str = SOURCE) -> Delivery:
+def delivery(*changes: Change, source: str = SOURCE) -> IngestionBatch:
     digest = hashlib.sha256(repr(changes).encode()).digest()
-    return Delivery(digest, source, changes)
+    return IngestionBatch(digest, source, changes)
 
 
 ADA = Change("Patient/1", patient())
@@ -71,15 +71,15 @@ BOB = Change("Patient/2", patient("2", name=[{"family": "Babbage"}], birthDate="
 class Hospital:
     care: MemoryNetwork
     folder: Path
-    road: Receiving
+    road: IngestionPipeline
 
-    async def settled(self, taken: Taken) -> Taken:
+    async def settled(self, taken: AcceptedBatch) -> AcceptedBatch:
         async with asyncio.timeout(WITHIN_S):
             found = await self.road.settled(taken.key)
         assert found is not None
         return found
 
-    async def bring(self, *changes: Change, source: str = SOURCE) -> Taken:
+    async def bring(self, *changes: Change, source: str = SOURCE) -> AcceptedBatch:
         found = await self.settled(await self.road.take(delivery(*changes, source=source)))
         assert found.standing is Standing.ANCHORED, found
         await self.care.tick()
@@ -111,7 +111,7 @@ async def opened(tmp_path: Path) -> AsyncIterator[Opened]:
             async with AsyncExitStack() as stack:
                 road = await stack.enter_async_context(wiring.opened(config, care.north, ()))
                 if records:
-                    await stack.enter_async_context(recording_beside(road))
+                    await stack.enter_async_context(background_recording(road))
                 yield Hospital(care, tmp_path, road)
 
         yield once
@@ -167,7 +167,7 @@ async def test_what_is_gone_comes_back_and_goes_again(opened: Opened) -> None:
         first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
         later = pulse(61, meta={"lastUpdated": "2026-01-02T00:00:00Z"})
         for key, resource in enumerate((None, later, None)):
-            said = Delivery(bytes([key]) * 32, SOURCE, (Change("Observation/7", resource),))
+            said = IngestionBatch(bytes([key]) * 32, SOURCE, (Change("Observation/7", resource),))
             await hospital.settled(await hospital.road.take(said))
             await hospital.care.tick()
         assert sum(one.later is not None for one in await hospital.lines(first.records[1])) == 3
@@ -246,7 +246,7 @@ async def test_what_was_cut_off_is_there_once(
         taken = await hospital.road.take(delivery(Change("Observation/7", pulse(61))))
         await hospital.road.take(delivery(Change("Observation/8", pulse(62, "8"))))
         hospital.care.rpc.fail[cut] = [Ended()]
-        async with recording_beside(hospital.road) as recording:
+        async with background_recording(hospital.road) as recording:
             with pytest.RaisesGroup(Ended):
                 await recording
     async with opened() as hospital:
@@ -290,7 +290,7 @@ async def test_of_an_erased_patient_nothing_waits_and_nothing_comes(opened: Open
         with pytest.raises(Refused, match=r"erasure\.erased"):
             await hospital.road.take(delivery(ADA, source="https://laboratory.example/fhir"))
         assert (await hospital.road.take(delivery(Change("Patient/1", None)))).records == (None,)
-        async with recording_beside(hospital.road):
+        async with background_recording(hospital.road):
             settled = await hospital.settled(waits)
             assert (settled.standing, settled.code) == (Standing.REFUSED, "erasure.erased")
             await hospital.bring(Change("Observation/10", pulse(64, "10", "Patient/2")))
@@ -397,8 +397,8 @@ def test_what_was_refused_leaves_its_name_to_what_stands(tmp_path: Path) -> None
     who, mark, ids = b"W" * 16, b"M" * 16, [bytes([number]) * 16 for number in (1, 2, 3)]
     with closing(Inbox(tmp_path / INBOX_FILE, 1024)) as inbox:
         for record in ids:
-            share, named = (who, b"sealed"), Named(mark, who, record)
-            inbox.keep([Row(record * 2, [record], [share], [Known(who, b"sealed")], [named])])
+            share, named = (who, b"sealed"), ReferenceMapping(mark, who, record)
+            inbox.keep([Row(record * 2, [record], [share], [QueuedPatient(who, b"sealed")], [named])])
         first, *others = [number for number, _, _ in inbox.shares(who)]
         again = b"S" * 16
         inbox.arrived(who, [first], height=1, code="", same={ids[0]: again})

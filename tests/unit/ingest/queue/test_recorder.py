@@ -12,9 +12,9 @@ from consilium.contracts.kernel.classes import HIV
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue import pipeline
-from consilium.ingest.queue.api import Change, Delivery, Standing
+from consilium.ingest.queue.api import Change, IngestionBatch, Standing
 from consilium.ingest.queue.inbox import Inbox, Run
-from consilium.ingest.queue.pipeline import recording_beside
+from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.validation.conditions import Condition
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.queue.test_pipeline import ADA, SOURCE, Ended, opened as opened, pulse
@@ -36,7 +36,7 @@ def gone(name):
 
 async def take(hospital, *changes):
     """Under a key of its own, as when a sender groups its changes otherwise after a crash."""
-    return await hospital.road.take(Delivery(next(_keys).to_bytes(32, "big"), SOURCE, changes))
+    return await hospital.road.take(IngestionBatch(next(_keys).to_bytes(32, "big"), SOURCE, changes))
 
 
 async def cut_off(opened, monkeypatch, where=None):
@@ -51,7 +51,7 @@ async def cut_off(opened, monkeypatch, where=None):
                 patch.setattr(Inbox, "arrived", end)
             elif where:
                 hospital.care.rpc.fail[where] = [Ended()]
-            async with recording_beside(hospital.road) as recording, asyncio.timeout(60):
+            async with background_recording(hospital.road) as recording, asyncio.timeout(60):
                 with pytest.RaisesGroup(Ended):
                     await recording
             await hospital.care.tick()

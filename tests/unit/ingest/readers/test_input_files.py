@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.ingest.readers import charts, content
-from consilium.ingest.readers.input_files import Delivery, Outcome, Reader, read_chart
+from consilium.ingest.readers.input_files import InputFiles, Outcome, Reader, read_chart
 from consilium.ledger.errors import Refused
 from consilium.testkit.synthetic.patients import generate_bundle, generate_population
 
@@ -96,7 +96,7 @@ def closed() -> Iterator[None]:
         _readers.pop().close()
 
 
-def read(*paths: Path, same: dict[str, str] | None = None) -> Delivery:
+def read(*paths: Path, same: dict[str, str] | None = None) -> InputFiles:
     _readers.append(Reader(same))
     return _readers[-1].read(paths)
 

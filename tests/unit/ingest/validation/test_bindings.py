@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consilium.formats.fhir.definitions import ValueSet
-from consilium.ingest.validation.bindings import unbound
+from consilium.ingest.validation.bindings import binding_violation
 
 SET = ValueSet("colours", {"s:1": frozenset({"red"}), "s:2": frozenset({"blue"})}, frozenset({"red", "blue"}))
 
@@ -24,7 +24,7 @@ SET = ValueSet("colours", {"s:1": frozenset({"red"}), "s:2": frozenset({"blue"})
     ],
 )
 def test_kept(value: Any, kind: str) -> None:
-    assert unbound(value, kind, SET) is None
+    assert binding_violation(value, kind, SET) is None
 
 
 @pytest.mark.parametrize(
@@ -42,6 +42,6 @@ def test_kept(value: Any, kind: str) -> None:
     ],
 )
 def test_broken(value: Any, kind: str) -> None:
-    reason = unbound(value, kind, SET)
+    reason = binding_violation(value, kind, SET)
     assert reason is not None
     assert "colours (blue, red)" in reason

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.ingest.validation.patient_identifiers import (
-    ReleasedKey,
-    Said,
-    names_nobody,
+    LegacyKey,
+    PatientIdentifiers,
+    is_placeholder_number,
     released_key,
     says_who,
 )
@@ -25,11 +25,11 @@ def typed(value: str, system: str = MRN, **more: Any) -> dict[str, Any]:
     return {"type": {"coding": [{"system": V2, "code": "MR"}]}, "system": system, "value": value, **more}
 
 
-def said(*identifiers: dict[str, Any], systems: tuple[str, ...] = ()) -> Said:
+def said(*identifiers: dict[str, Any], systems: tuple[str, ...] = ()) -> PatientIdentifiers:
     return says_who({"identifier": list(identifiers), "id": "12"}, "https://ehr.example/Patient/12", systems)
 
 
-def same(one: Said, other: Said) -> bool:
+def same(one: PatientIdentifiers, other: PatientIdentifiers) -> bool:
     return bool(set(one.keys) & set(other.keys))
 
 
@@ -66,7 +66,7 @@ def same(one: Said, other: Said) -> bool:
     ],
 )
 def test_a_placeholder_names_nobody(value: str) -> None:
-    assert names_nobody(value)
+    assert is_placeholder_number(value)
     assert said(typed(value)).keys == ()
     assert said({"system": MRN, "value": value}, systems=(MRN,)).keys == ()
 
@@ -100,7 +100,7 @@ def test_a_placeholder_names_nobody(value: str) -> None:
     ],
 )
 def test_a_real_number_is_one(value: str) -> None:
-    assert value == "98765432" or not names_nobody(value)
+    assert value == "98765432" or not is_placeholder_number(value)
     if value != "98765432":  # it falls from nine, as what people type without looking does
         assert said(typed(value)).keys
 
@@ -212,7 +212,7 @@ def test_an_institution_names_its_systems_and_no_others_count() -> None:
     assert said(card).keys == ()
     named = said(card, number, systems=("1.2.3", ""))
     assert len({one.system for one in named.numbers}) == 1
-    assert named.released[0] == ReleasedKey(released_key({"identifier": [number]}), trusted=True)
+    assert named.released[0] == LegacyKey(released_key({"identifier": [number]}), trusted=True)
     assert not same(named, said(number))
     assert released_key({"identifier": [card]}) in said(card, systems=("1.2.3",)).keys
 
@@ -222,7 +222,7 @@ def test_the_released_key_is_kept_where_it_is_as_good_as_any() -> None:
     key = released_key({"identifier": [number]})
     assert key in said(passport, number).keys
     assert key not in [one.key for one in said(passport, number).released]
-    assert said(passport).released[0] == ReleasedKey(released_key({"identifier": [passport]}))
+    assert said(passport).released[0] == LegacyKey(released_key({"identifier": [passport]}))
     shared = said(
         {"system": "http://hl7.org/fhir/sid/us-ssn", "value": "999-99-9999"},
         {"type": {"text": "MRN"}, "system": MRN, "value": "A-1"},

@@ -11,7 +11,7 @@ from typing import Any, ClassVar, cast
 import pytest
 
 from consilium.config.loader import Config
-from consilium.config.reload import Reloads
+from consilium.config.reload import ConfigReloader
 from consilium.ledger.errors import InvariantBroken
 from consilium.node.app import process
 from consilium.p2p.mesh import Mesh
@@ -52,7 +52,9 @@ def node_that(monkeypatch: pytest.MonkeyPatch, begun: Any = lambda: None) -> lis
     """A node that does something, and ends when it is told to; returns the meshes that were given."""
     given: list[type[Mesh]] = []
 
-    async def run_node(config: Config, stop: asyncio.Event, *, mesh: type[Mesh], reloads: Reloads) -> None:
+    async def run_node(
+        config: Config, stop: asyncio.Event, *, mesh: type[Mesh], reloads: ConfigReloader
+    ) -> None:
         assert config is CONFIG
         given.append(mesh)
         begun()
@@ -85,7 +87,9 @@ def test_the_end_of_standard_input_ends_it_on_demand(monkeypatch: pytest.MonkeyP
 
 
 def test_what_ends_a_node_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run_node(config: Config, stop: asyncio.Event, *, mesh: type[Mesh], reloads: Reloads) -> None:
+    async def run_node(
+        config: Config, stop: asyncio.Event, *, mesh: type[Mesh], reloads: ConfigReloader
+    ) -> None:
         raise InvariantBroken("roots differ")
 
     monkeypatch.setattr(process, "run_node", run_node)

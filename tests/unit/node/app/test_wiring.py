@@ -40,7 +40,7 @@ from consilium.p2p.mesh import Mesh
 from consilium.runtime.files import create_token, load_node_key, read_secret
 from consilium.storage.chain import ChainStore
 from consilium.storage.kv import MemoryKV, Write
-from consilium.storage.owed import OwedErasures
+from consilium.storage.pending_attestations import PendingErasures
 from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.memory.chain import until
@@ -381,7 +381,7 @@ async def test_erasures_that_wait_to_be_attested_show(
         read_genesis(folder.config()).chain_id, load_node_key(folder.config().key_path).public
     )
     with ExitStack() as stack:
-        owed = OwedErasures(open_stores(folder.config(), owner, stack).vault)
+        owed = PendingErasures(open_stores(folder.config(), owner, stack).vault)
         for number in range(3):
             owed.add(bytes([number]) * 16)
     monkeypatch.setattr(Eraser, "settle", lambda self: [])  # the disk still has something of them

@@ -13,22 +13,22 @@ import pytest
 from consilium.client.crypto import boxes, envelope as layout, records as sealing, sharing
 from consilium.client.crypto.envelope import Context, parse
 from consilium.client.crypto.release import open_release, seal_release
-from consilium.client.crypto.sharing import CompartmentKey, make_compartment, seal_parcels
+from consilium.client.crypto.sharing import CompartmentKey, encrypt_key_shares, make_compartment
 from consilium.client.operations.charts import access as reading
 from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.records import Imported, Payload, current_epoch, general_compartment
-from consilium.client.rpc.answers import Released
+from consilium.client.rpc.results import Released
 from consilium.client.session import Session, new_id
 from consilium.contracts.access import access
-from consilium.contracts.erasure.forgetting import RequestErasure
+from consilium.contracts.erasure.erasure_types import RequestErasure
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.custody import custodian as custodians, releasing
+from consilium.node.custody import custodian as custodians, release_page
 from consilium.node.custody.custodian import Custodian
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.storage import releases as journals, schema
@@ -149,7 +149,7 @@ async def test_records_that_others_keep_are_passed_over_and_the_own_released(
     await consenting.grant(care.session(paul), care.south.identity, ["TREAT"], not_after_ms=until_ms)
     asked = await reading.request(care.south, "TREAT", record_ids=[*others.records, *imported.records])
     assert asked.allowed
-    monkeypatch.setattr(custodians, "Page", partial(releasing.Page, kept={(others.compartment, 0): False}))
+    monkeypatch.setattr(custodians, "Page", partial(release_page.Page, kept={(others.compartment, 0): False}))
     released = obey(care, asked)
     assert (named(released, asked), released.withheld) == (list(imported.records), ())
 
@@ -518,7 +518,7 @@ async def test_a_strangers_wrap_in_an_own_envelope_opens_nothing(care: MemoryNet
     parsed = parse(own.envelope)
     head = codec.encode(msgspec.structs.replace(parsed.head, wrap=theirs.head.wrap))
     forged = len(head).to_bytes(4, "big") + head + bytes(parsed.stream)
-    digest, commitment = layout.seals_of(forged, context)
+    digest, commitment = layout.envelope_digests_of(forged, context)
     await care.service.put_envelopes([forged])
     body = records.AnchorRecord(
         record=context.record,
@@ -553,7 +553,7 @@ async def test_a_release_comes_in_pages_of_bounded_size(
     stored = [await care.north.state(records.RECORDS, record) for record in imported.records]
     sizes = [len(await care.service.get_envelope(one.envelope)) for one in stored if one is not None]
     for bytes_max, expected in ((sum(sizes), [3]), (sum(sizes) - 1, [2, 1]), (1, [1, 1, 1])):
-        monkeypatch.setattr(releasing, "PAGE_BYTES_MAX", bytes_max)
+        monkeypatch.setattr(release_page, "PAGE_BYTES_MAX", bytes_max)
         found = await pages(care, asked)
         assert [len(page.envelopes) for page in found] == expected
         assert [one for page in found for one in named(page, asked)] == list(imported.records)
@@ -567,7 +567,7 @@ async def test_a_large_compartment_is_looked_at_page_by_page(
     imported = await care.import_notes(5)
     await permit(care, care.south)
     asked = await reading.request(care.south, "TREAT", compartments=[imported.compartment])
-    monkeypatch.setattr(releasing, "PAGE_PARTIALS_MAX", 2)
+    monkeypatch.setattr(release_page, "PAGE_PARTIALS_MAX", 2)
     looked: list[bytes] = []
     records_in = care.custodian._ledger.records_in
 
@@ -581,7 +581,7 @@ async def test_a_large_compartment_is_looked_at_page_by_page(
     assert len(looked) == 3
     assert first.next == 2
     assert [len(page.envelopes) for page in await pages(care, asked)] == [2, 2, 1]
-    monkeypatch.setattr(releasing, "PAGE_PLACES_MAX", 1)
+    monkeypatch.setattr(release_page, "PAGE_PLACES_MAX", 1)
     assert [len(page.envelopes) for page in await pages(care, asked)] == [1] * 5
     opened = await reading.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
     assert [one.record for one in opened] == list(imported.records)
@@ -696,7 +696,7 @@ async def test_what_is_fetched_again_counts_once_and_what_is_withheld_not_at_all
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     petras, _, asked, _ = await ward_round(care)
-    monkeypatch.setattr(releasing, "PAGE_PARTIALS_MAX", 1)
+    monkeypatch.setattr(release_page, "PAGE_PARTIALS_MAX", 1)
     obey(care, asked)
     assert untold(care) == [(0, 1)]
     obey(care, asked)
@@ -790,7 +790,7 @@ async def test_what_is_not_the_committed_share_is_refused_and_not_kept(care: Mem
     assert secret is not None
     key = CompartmentKey(care.harness.chain_id, imported.compartment, 0, secret.commitments)
     other = make_compartment(1, 1)
-    (foreign,) = seal_parcels(
+    (foreign,) = encrypt_key_shares(
         other,
         CompartmentKey(care.harness.chain_id, b"unknown compart.", 0, other.commitments),
         (care.harness.wallets[0].encryption_public,),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consilium.contracts.kernel.classes import PSYCHIATRY
-from consilium.node.custody.custody import ReadableAlone
+from consilium.node.custody.custody import SingleShareCounter
 from consilium.storage.kv import MemoryKV
 from consilium.storage.shares import ShareVault
 from consilium.testkit import contracts as w
@@ -13,7 +13,7 @@ from consilium.testkit.contracts import PETRA, ContractHarness
 def test_what_one_custodian_opens_alone_is_counted() -> None:
     world = ContractHarness().populate()
     shares = ShareVault(MemoryKV(), create=True)
-    alone = ReadableAlone(shares, lambda: world.state)
+    alone = SingleShareCounter(shares, lambda: world.state)
     alone.look()
     assert alone.count == 0
     general, sensitive = w.compartment_of(PETRA), w.compartment_of(PETRA, PSYCHIATRY)

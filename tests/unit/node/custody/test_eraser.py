@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from consilium.client.crypto.envelope import envelope_digest
-from consilium.contracts.erasure import forgetting
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.node.custody import eraser as erasing, replication
@@ -45,17 +45,17 @@ def nodes(chain: Chain) -> list[Node]:
     return [Node(net, place, chain) for place in range(4)]
 
 
-def of_record(number: int, envelope: bytes) -> forgetting.Erased:
+def of_record(number: int, envelope: bytes) -> erasure_types.Erased:
     identifier = number.to_bytes(16, "big")
-    return forgetting.Erased(ERASURE, PATIENT, [identifier], [envelope_digest(envelope)], None, None)
+    return erasure_types.Erased(ERASURE, PATIENT, [identifier], [envelope_digest(envelope)], None, None)
 
 
-def of_compartment(epoch: int = 0) -> forgetting.Erased:
-    return forgetting.Erased(ERASURE, PATIENT, None, [], COMPARTMENT, epoch)
+def of_compartment(epoch: int = 0) -> erasure_types.Erased:
+    return erasure_types.Erased(ERASURE, PATIENT, None, [], COMPARTMENT, epoch)
 
 
-def of_patient() -> forgetting.Erased:
-    return forgetting.Erased(ERASURE, PATIENT, None, [], None, None)
+def of_patient() -> erasure_types.Erased:
+    return erasure_types.Erased(ERASURE, PATIENT, None, [], None, None)
 
 
 def guarded(node: Node, chain: Chain) -> GuardedVault:
@@ -87,7 +87,7 @@ async def test_an_erased_record_goes_and_no_other(chain: Chain, nodes: list[Node
 
 @pytest.mark.parametrize("told", [of_compartment(), of_patient()])
 async def test_a_compartment_or_patient_goes_with_the_shares(
-    chain: Chain, nodes: list[Node], told: forgetting.Erased
+    chain: Chain, nodes: list[Node], told: erasure_types.Erased
 ) -> None:
     custodian, author = nodes[:2]
     for number in (1, 2):

@@ -15,7 +15,7 @@ import pytest
 from consilium.client.crypto.envelope import Context, HeaderFields, envelope_digest, envelope_hasher
 from consilium.client.crypto.records import AuthorKeys, seal
 from consilium.client.crypto.sharing import make_compartment
-from consilium.contracts.erasure import forgetting
+from consilium.contracts.erasure import erasure_types
 from consilium.contracts.records import (
     records,
     tombstones,
@@ -34,12 +34,12 @@ from consilium.node.peers.messages import LIMITS, EnvelopePiece, EnvelopeRequest
 from consilium.storage import schema
 from consilium.storage.chain import Place
 from consilium.storage.kv import MemoryKV
-from consilium.storage.owed import OwedErasures
+from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.anchors import AnchorIndex
 from consilium.storage.vault.disk import Vault
 from consilium.storage.vault.port import EnvelopeStore
-from consilium.storage.vault.private_data import KeptLetter, LetterIndex
+from consilium.storage.vault.private_data import PrivateDataEntry, PrivateDataIndex
 from consilium.testkit.memory.chain import FakePeers
 
 INSTITUTIONS = [bytes([number]) * 16 for number in range(1, 5)]
@@ -89,7 +89,7 @@ class Chain:
         self._events.append((Place(len(self._events) + 1, 0), event))
         return digest
 
-    def erase(self, told: forgetting.Erased) -> None:
+    def erase(self, told: erasure_types.Erased) -> None:
         """As the contract leaves it: commitments blank, or a tombstone; and the event."""
         for identifier in told.records or []:
             known = records.RECORDS.get(self.state, identifier)
@@ -102,7 +102,7 @@ class Chain:
             self._values[tombstones.ERASED_PATIENTS.key(told.patient)] = stones
         elif told.compartment is not None:
             self._values[tombstones.ERASED_COMPARTMENTS.key(told.compartment)] = stones
-        erasure = forgetting.Erasure(
+        erasure = erasure_types.Erasure(
             patient=told.patient,
             requested_by=told.patient,
             records=told.records,
@@ -117,16 +117,16 @@ class Chain:
             holders=INSTITUTIONS[:2],
             attested=[],
         )
-        self._values[forgetting.ERASURES.key(told.erasure)] = codec.encode(erasure)
+        self._values[erasure_types.ERASURES.key(told.erasure)] = codec.encode(erasure)
         data = codec.encode(told)
-        event = Event(forgetting.CARRIED.name, [PATIENT, told.erasure], b"t" * 32, 0, NOW_MS, data)
+        event = Event(erasure_types.CARRIED.name, [PATIENT, told.erasure], b"t" * 32, 0, NOW_MS, data)
         self._events.append((Place(len(self._events) + 1, 0), event))
 
     def attest(self, erasure: bytes, institution: bytes) -> None:
-        known = forgetting.ERASURES.get(self.state, erasure)
+        known = erasure_types.ERASURES.get(self.state, erasure)
         assert known is not None
         attested = msgspec.structs.replace(known, attested=[*known.attested, institution])
-        self._values[forgetting.ERASURES.key(erasure)] = codec.encode(attested)
+        self._values[erasure_types.ERASURES.key(erasure)] = codec.encode(attested)
 
     base = 0
     time_ms = NOW_MS
@@ -199,8 +199,8 @@ class Node:
         net[self.key] = self
         parts: Any = SimpleNamespace(chain=chain)
         self.shares = ShareVault(MemoryKV(), create=True)
-        self.owed = OwedErasures(self.store)
-        self.letters = LetterIndex(self.store)
+        self.owed = PendingErasures(self.store)
+        self.letters = PrivateDataIndex(self.store)
         self.submitter = FakeSubmitter(chain, INSTITUTIONS[place])
         self.forgotten: list[tuple[bytes, int]] = []
         self.cleared = 0
@@ -402,7 +402,7 @@ async def test_what_nothing_anchors_goes_after_the_grace(chain: Chain, nodes: li
     anchored, loose = author.put(sealed(1)), author.put(sealed(2))
     conditions = author.put(b"\x00\x00\x00\x05other sealed things have another form")
     letter = author.put(sealed(3))
-    author.letters.add(bytes(32), KeptLetter(letter, INSTITUTIONS[1], 1))
+    author.letters.add(bytes(32), PrivateDataEntry(letter, INSTITUTIONS[1], 1))
     chain.anchor(1, sealed(1))
     await rounds(author)
     assert author.vault.has(loose)

@@ -11,8 +11,8 @@ from consilium.ledger.crypto import CLAIM_BYTES
 from consilium.node.mempool.signature_process import CLAIMS_MAX
 from consilium.node.mempool.signatures import (
     ASKED_AHEAD,
-    _Piece,
     _Process,
+    _VerifyRequest,
 )
 
 
@@ -30,10 +30,13 @@ class Wire:
         self.aborted = True
 
 
-def asked(sizes: list[int]) -> tuple[_Process, Any, list[_Piece]]:
+def asked(sizes: list[int]) -> tuple[_Process, Any, list[_VerifyRequest]]:
     process, wire = _Process(lambda: None), Wire()
     process.connection_made(wire)  # type: ignore[arg-type]
-    pieces = [_Piece(bytes(size * CLAIM_BYTES), asyncio.get_running_loop().create_future()) for size in sizes]
+    pieces = [
+        _VerifyRequest(bytes(size * CLAIM_BYTES), asyncio.get_running_loop().create_future())
+        for size in sizes
+    ]
     for piece in pieces:
         process.ask(piece)
     return process, wire, pieces

@@ -5,7 +5,7 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry
 
 from consilium.contracts.access.emergency import OpenReview
-from consilium.node.custody.emergency.api import Alarms, Owed
+from consilium.node.custody.emergency.api import Alarms, ReviewBacklog
 from consilium.node.metrics.emergency import COUNTED, EmergencyMetrics
 from consilium.testkit.contracts import DORA, ContractHarness
 from tests.unit.contracts import care
@@ -21,8 +21,8 @@ def test_alarms_and_events_are_counted() -> None:
     events = "consilium_emergency_events_total"
     assert registry.get_sample_value(events, {"kind": "declared"}) == 4
     assert registry.get_sample_value(events, {"kind": "rate_alarm"}) == 1
-    one = Owed(bytes(16), 5, (OpenReview(bytes(16), 1), OpenReview(bytes(16), 2)), 3, 0, 0)
-    other = Owed(bytes([1]) * 16, 1, (), 0, 0, 0)
+    one = ReviewBacklog(bytes(16), 5, (OpenReview(bytes(16), 1), OpenReview(bytes(16), 2)), 3, 0, 0)
+    other = ReviewBacklog(bytes([1]) * 16, 1, (), 0, 0, 0)
     for alarms, expected in (
         (Alarms(9, (one, other), 7, True, False), (6, 2, 7, 1)),
         (Alarms(9, (), 0, False, True), (0, 0, 0, 1)),

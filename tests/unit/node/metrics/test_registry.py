@@ -11,7 +11,7 @@ import pytest
 from consilium.node.metrics.descriptions import SERIES
 from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import LaneMetrics, MeshMetrics
-from consilium.storage.vault.private_data import LetterTotals
+from consilium.storage.vault.private_data import PrivateDataTotals
 from tests.architecture.rules import product_files
 
 ANSWERING = {"watch", "value", "exposition"}
@@ -26,7 +26,7 @@ def everything() -> Metrics:
     metrics.ending(lambda: 1, lambda: {"certificate": 86_400.0})
     metrics.disks(lambda: {"free": 0, "warning": ""})
     metrics.owing(SimpleNamespace(untold=0, untold_since_ms=None), lambda: 0, lambda: 0)
-    metrics.letters(lambda: LetterTotals(0, 0))
+    metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.beside(lambda: 0, lambda: 0)
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})
     return metrics

@@ -5,14 +5,14 @@ from typing import Any
 
 import pytest
 
-from consilium.client.rpc.answers import Committed
+from consilium.client.rpc.results import Committed
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import POSTPONED, ReceiptLeaf
 from consilium.node.rpc import commit_waiters
 from consilium.node.rpc.commit_waiters import (
     CommitWaiters,
-    Gathering,
+    OutcomeCollector,
 )
 
 ONE, TWO, THREE = b"1" * 32, b"2" * 32, b"3" * 32
@@ -122,7 +122,7 @@ def test_more_than_may_wait_are_refused_with_a_hint(monkeypatch: pytest.MonkeyPa
 
 
 async def test_a_gathering_is_done_with_the_last_of_its_transactions() -> None:
-    held, gathering = CommitWaiters(), Gathering()
+    held, gathering = CommitWaiters(), OutcomeCollector()
     for transaction in (ONE, TWO):
         gathering.missing[transaction] = None
         held.add(transaction, 10, gathering.take)

@@ -14,7 +14,7 @@ from consilium.contracts.access.emergency import (
 )
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.custody.emergency.api import Alarms, HandedOut, Owed, Signer
+from consilium.node.custody.emergency.api import Alarms, ReleasedSummary, ReviewBacklog, Signer
 from consilium.testkit.contracts import ContractHarness
 from tests.unit.contracts import summarising
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
@@ -22,7 +22,7 @@ from tests.unit.node.fake_node import TOKEN, FakeNode, served
 pytestmark = pytest.mark.integration
 
 ID, KEY, SIGNATURE = bytes([1]) * 16, bytes([2]) * 32, bytes([3]) * 64
-SIGNED = emergency.Signed(ID, ID, KEY, SIGNATURE)
+SIGNED = emergency.SummarySignature(ID, ID, KEY, SIGNATURE)
 
 
 @dataclass
@@ -32,7 +32,7 @@ class Desk:
     asked: list[object] = field(default_factory=list)
 
     async def alarms(self) -> Alarms:
-        owed = Owed(ID, 3, (OpenReview(KEY[:16], 7),), 1, 1, 2)
+        owed = ReviewBacklog(ID, 3, (OpenReview(KEY[:16], 7),), 1, 1, 2)
         return Alarms(9, (owed,), 4, True, False)
 
     async def deposit_summary(self, patient: bytes, envelope: bytes) -> None:
@@ -40,9 +40,9 @@ class Desk:
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
-    ) -> HandedOut:
+    ) -> ReleasedSummary:
         self.asked.append((patient, reason, opened_ms, *signers))
-        return HandedOut(b"sealed", summarising.opening(ContractHarness()), KEY, SIGNATURE)
+        return ReleasedSummary(b"sealed", summarising.opening(ContractHarness()), KEY, SIGNATURE)
 
 
 @pytest.fixture

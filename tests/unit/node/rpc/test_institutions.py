@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from consilium.client.crypto.boxes import new_box_key
-from consilium.client.rpc.sealed_calls import ANSWER_BYTES_MAX, open_answer, seal_call
+from consilium.client.rpc.encrypted_calls import ANSWER_BYTES_MAX, open_answer, seal_call
 from consilium.ledger.errors import Refused
 from consilium.node.metrics.registry import Metrics
-from consilium.node.rpc.institutions import ANSWERED, SealedAnswers
+from consilium.node.rpc.institutions import ANSWERED, EncryptedCallHandler
 from consilium.node.rpc.methods import METHODS
 
 NORTH = new_box_key()
@@ -32,7 +32,7 @@ class Api:
 
 
 async def said(api: Any, method: str, params: dict[str, Any]) -> Any:
-    answers = SealedAnswers(NORTH, api, METHODS, metrics=Metrics(), on_broken=lambda broken: None)
+    answers = EncryptedCallHandler(NORTH, api, METHODS, metrics=Metrics(), on_broken=lambda broken: None)
     body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
     call = seal_call(NORTH.public, json.dumps(body).encode())
     sealed = await answers.answer(call.sealed)
@@ -58,6 +58,6 @@ async def test_an_answer_that_is_too_long_is_refused_in_the_same_way() -> None:
 
 
 async def test_what_is_sealed_to_others_is_refused() -> None:
-    answers = SealedAnswers(NORTH, Api(), METHODS, metrics=Metrics(), on_broken=lambda broken: None)  # type: ignore[arg-type]
+    answers = EncryptedCallHandler(NORTH, Api(), METHODS, metrics=Metrics(), on_broken=lambda broken: None)  # type: ignore[arg-type]
     with pytest.raises(Refused, match=r"sealing\.wrong_key"):
         await answers.answer(seal_call(new_box_key().public, b"{}").sealed)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from consilium.client.crypto.envelope import envelope_digest
-from consilium.client.rpc.answers import EventAt
+from consilium.client.rpc.results import EventAt
 from consilium.client.rpc.values import Cursor
 from consilium.contracts.people import identity
 from consilium.ledger.errors import Refused

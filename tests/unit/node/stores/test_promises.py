@@ -19,7 +19,7 @@ from consilium.ledger.block import Block, Seal
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.stores import promises
 from consilium.node.stores.promises import (
-    PromiseKeeper,
+    VoteLogWriter,
     promise_owner,
     recall,
 )
@@ -41,7 +41,7 @@ def prepared(four: ChainHarness, block: Block, view: int) -> PreparedCertificate
 
 def kept_and_recalled(four: ChainHarness, promise: Promise, held: dict[bytes, VerifiedBatch]) -> None:
     store = MemoryPromises()
-    PromiseKeeper(store).keep(promise, held.get)
+    VoteLogWriter(store).keep(promise, held.get)
     again, batches = recall(store, four.chain_id)
     assert again == promise
     named = [digest for block in promise.proposals for digest in block.batches]
@@ -77,7 +77,7 @@ def test_two_proposals_may_share_a_batch(four: ChainHarness) -> None:
 def test_a_proposal_is_written_once_and_goes_with_its_height(four: ChainHarness) -> None:
     block, held = proposal(four, 1)
     store = MemoryPromises()
-    keeper = PromiseKeeper(store)
+    keeper = VoteLogWriter(store)
     promise = promise_prepare(no_promise(1), 0, block)
     keeper.keep(promise, held.get)
     # Its batches are not asked for again.
@@ -92,7 +92,7 @@ def test_a_proposal_without_its_batches_is_never_promised(four: ChainHarness) ->
     store = MemoryPromises()
     held.pop(block.batches[1])
     with pytest.raises(InvariantBroken):
-        PromiseKeeper(store).keep(promise_prepare(no_promise(1), 0, block), held.get)
+        VoteLogWriter(store).keep(promise_prepare(no_promise(1), 0, block), held.get)
     assert store.votes is None
 
 
@@ -100,7 +100,7 @@ def test_a_proposal_without_its_batches_is_never_promised(four: ChainHarness) ->
 def test_what_is_not_what_was_kept_refuses_the_start(four: ChainHarness, harm: str) -> None:
     block, held = proposal(four, 1, 1)
     store = MemoryPromises()
-    PromiseKeeper(store).keep(promise_prepare(no_promise(1), 0, block), held.get)
+    VoteLogWriter(store).keep(promise_prepare(no_promise(1), 0, block), held.get)
     name, raw = next(iter(store.kept.items()))
     kept = codec.decode(raw, promises._KeptProposal, 1 << 20)
     forged = bytes([kept.batches[0][-1] ^ 1])

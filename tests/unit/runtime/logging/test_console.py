@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from consilium.runtime.logging.console import SENTENCES, for_people
+from consilium.runtime.logging.console import SENTENCES, console_renderer
 from tests.architecture.rules import product_files
 
 KEY = "ab" * 32
@@ -12,7 +12,7 @@ KEY = "ab" * 32
 
 def line(colours: bool = False, **event: object) -> str:
     """Without the time."""
-    return for_people(colours=colours)(None, "", dict(event)).partition("  ")[2]
+    return console_renderer(colours=colours)(None, "", dict(event)).partition("  ")[2]
 
 
 def test_a_founder_reads_for_whom_the_node_waits() -> None:

@@ -121,7 +121,7 @@ def test_names_that_do_not(name: str) -> None:
 def test_nodes_are_named_beside_their_keys(stream: io.StringIO, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(setup, "_called", {})
     configure_logging("info", "json", stream)
-    setup.know({b"\xab" * 32: "St.\u202e Anna\n", b"\xcd" * 32: "\u200b"})
+    setup.register_log_names({b"\xab" * 32: "St.\u202e Anna\n", b"\xcd" * 32: "\u200b"})
     structlog.get_logger("x").info("met", peer="ab" * 32, validator=b"\xab" * 32, other="cd" * 32)
     (line,) = lines(stream)
     assert (line["peer"], line["peer_name"], line["validator_name"]) == ("ab" * 32, "St. Anna", "St. Anna")
@@ -134,7 +134,7 @@ def test_the_very_same_line_is_written_a_few_times_and_then_seldom(stream: io.St
         structlog.get_logger("x").warning("vault.unavailable", reason="refused")
         logging.getLogger("asyncio").error("socket.accept() out of %s", "files")
     structlog.get_logger("x").warning("vault.unavailable", reason="another")
-    assert len(lines(stream)) == 2 * setup.SAID_AT_ONCE + 1
+    assert len(lines(stream)) == 2 * setup.IDENTICAL_LINES_MAX + 1
 
 
 def test_lines_are_for_people_on_a_terminal_and_for_programs_elsewhere(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from structlog.testing import capture_logs
 
-from consilium.p2p.absences import DIAL_FAILED, Absences
-from consilium.runtime.logging.throttle import AGAIN_FIRST_S, MATTERS_MAX, LogThrottle
+from consilium.p2p.outage_log import DIAL_FAILED, OutageLog
+from consilium.runtime.logging.throttle import AGAIN_FIRST_S, THROTTLED_KEYS_MAX, LogThrottle
 
 DAY_S = 86_400
 DIAL_EVERY_S = 2
@@ -36,15 +36,15 @@ def test_it_is_said_ever_less_often_with_how_often_it_was_not() -> None:
 
 def test_it_remembers_so_many_and_no_more() -> None:
     throttle = LogThrottle()
-    for number in range(2 * MATTERS_MAX):
+    for number in range(2 * THROTTLED_KEYS_MAX):
         throttle.due(number)
-    assert len(throttle._said) == MATTERS_MAX
+    assert len(throttle._said) == THROTTLED_KEYS_MAX
 
 
 def test_a_peer_that_is_away_for_a_day_is_said_seldom_and_once_when_it_is_back() -> None:
     clock = Clock()
     with capture_logs() as lines:
-        absences = Absences(clock)
+        absences = OutageLog(clock)
         absences.back(KEY)  # it was never away
         absences.gone(KEY, "VOTES", "lost")
         for clock.now_s in range(0, DAY_S, DIAL_EVERY_S):
@@ -61,7 +61,7 @@ def test_a_peer_that_is_away_for_a_day_is_said_seldom_and_once_when_it_is_back()
 def test_one_that_comes_and_goes_all_day_fills_no_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
     with capture_logs() as lines:
-        absences = Absences(clock)
+        absences = OutageLog(clock)
         for clock.now_s in range(0, DAY_S, DIAL_EVERY_S):
             absences.gone(KEY, "VOTES", "lost")
             absences.back(KEY)

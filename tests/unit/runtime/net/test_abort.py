@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from consilium.runtime.net.abort import cut
+from consilium.runtime.net.abort import abort_transport
 
 
 class Closed(asyncio.Transport):
@@ -21,6 +21,6 @@ class Closed(asyncio.Transport):
 
 def test_a_connection_that_is_closed_already_is_cut_without_harm() -> None:
     transport = Closed()
-    cut(transport)
+    abort_transport(transport)
     assert transport.aborted == 1
-    cut(None)
+    abort_transport(None)

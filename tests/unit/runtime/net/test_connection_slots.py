@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.runtime.net.connection_slots import Places, neighbourhood
+from consilium.runtime.net.connection_slots import ConnectionSlots, address_group
 
 HERE, THERE = "192.0.2.1", "192.0.2.2"
 
@@ -17,8 +17,8 @@ def first(callers: Sequence[str]) -> str:
     return min(callers)
 
 
-def places(places_max: int = 128, per_host_max: int = 48, fair: int = 4) -> Places[str]:
-    return Places(places_max, per_host_max, fair, first)
+def places(places_max: int = 128, per_host_max: int = 48, fair: int = 4) -> ConnectionSlots[str]:
+    return ConnectionSlots(places_max, per_host_max, fair, first)
 
 
 def test_while_there_is_room_nobody_gives_way() -> None:
@@ -87,7 +87,7 @@ def test_a_network_of_ipv6_is_one_address() -> None:
     ],
 )
 def test_neighbourhoods(host: str, expected: str) -> None:
-    assert neighbourhood(host) == expected
+    assert address_group(host) == expected
 
 
 @given(
@@ -106,7 +106,7 @@ def test_as_its_dumb_twin(
         offered.append(list(callers))
         return random.Random(len(offered)).choice(callers)
 
-    doorway: Places[int] = Places(places_max, per_host_max, fair, choose)
+    doorway: ConnectionSlots[int] = ConnectionSlots(places_max, per_host_max, fair, choose)
     inside: list[tuple[int, int]] = []
     for caller, (host, leaves) in enumerate(steps):
         if leaves and inside:

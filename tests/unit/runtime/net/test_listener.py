@@ -8,7 +8,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from consilium.runtime.net import listener
-from consilium.runtime.net.listener import Door
+from consilium.runtime.net.listener import PortListener
 
 pytestmark = pytest.mark.integration
 
@@ -28,7 +28,7 @@ TRIES = 5
 async def test_callers_of_every_family_that_the_host_means_are_let_in(
     host: str, addresses: list[str]
 ) -> None:
-    opened = Door("test", host, 0)
+    opened = PortListener("test", host, 0)
     callers: asyncio.Queue[tuple[socket.socket, str]] = asyncio.Queue()
     running = asyncio.create_task(opened.run(lambda raw, caller: callers.put_nowait((raw, caller))))
     for address in addresses:
@@ -52,7 +52,7 @@ async def test_callers_of_every_family_that_the_host_means_are_let_in(
 )
 def test_the_other_family_stays_free(host: str, other: str, family: socket.AddressFamily) -> None:
     def stays_free() -> bool:
-        opened = Door("test", host, 0)
+        opened = PortListener("test", host, 0)
         try:
             socket.create_server((other, opened.port), family=family).close()
         except OSError:
@@ -77,7 +77,7 @@ def test_an_address_asks_no_name_server(host: str, monkeypatch: pytest.MonkeyPat
 def test_a_port_that_is_taken_in_one_family_is_taken() -> None:
     with socket.create_server(("::1", 0), family=socket.AF_INET6) as other:
         with pytest.raises(OSError, match="in use") as refused:
-            Door("test", "localhost", other.getsockname()[1])
+            PortListener("test", "localhost", other.getsockname()[1])
         assert refused.value.errno == errno.EADDRINUSE
 
 
@@ -90,11 +90,11 @@ def test_a_machine_without_ipv6_listens_with_what_it_has(monkeypatch: pytest.Mon
         return create(address, family=family, backlog=backlog)
 
     monkeypatch.setattr(listener.sockets, "create_server", without)
-    opened = Door("test", "::", 0)
+    opened = PortListener("test", "::", 0)
     assert opened.port
     opened.close()
     with pytest.raises(OSError, match="not supported"):
-        Door("test", "::1", 0)
+        PortListener("test", "::1", 0)
 
 
 async def test_a_machine_without_descriptors_says_so_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,7 +102,7 @@ async def test_a_machine_without_descriptors_says_so_once(monkeypatch: pytest.Mo
     monkeypatch.setattr(listener, "ACCEPT_PAUSE_S", 0)
     failed, came = 0, asyncio.Event()
 
-    def accept(self: Door, listening: object, let_in: object, ended: asyncio.Future[OSError]) -> None:
+    def accept(self: PortListener, listening: object, let_in: object, ended: asyncio.Future[OSError]) -> None:
         nonlocal failed
         if not ended.done():
             failed += 1
@@ -110,8 +110,8 @@ async def test_a_machine_without_descriptors_says_so_once(monkeypatch: pytest.Mo
         if failed == 20:
             came.set()
 
-    monkeypatch.setattr(Door, "_accept", accept)
-    opened = Door("rpc", "127.0.0.1", 0)
+    monkeypatch.setattr(PortListener, "_accept", accept)
+    opened = PortListener("rpc", "127.0.0.1", 0)
     with capture_logs() as said, socket.create_connection(("127.0.0.1", opened.port)):
         running = asyncio.create_task(opened.run(lambda *_: None))
         await asyncio.wait_for(came.wait(), 10)

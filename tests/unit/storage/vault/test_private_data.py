@@ -7,7 +7,7 @@ import pytest
 from consilium.ledger.errors import Refused
 from consilium.storage.kv import MemoryKV
 from consilium.storage.vault import private_data
-from consilium.storage.vault.private_data import KeptLetter, LetterIndex, LetterTotals
+from consilium.storage.vault.private_data import PrivateDataEntry, PrivateDataIndex, PrivateDataTotals
 
 NORTH, SOUTH = b"n" * 16, b"s" * 16
 
@@ -18,42 +18,42 @@ def digest(number: int) -> bytes:
 
 def test_letters_are_counted_and_found_after_a_start() -> None:
     store = MemoryKV()
-    index = LetterIndex(store)
+    index = PrivateDataIndex(store)
     for number, who in ((1, NORTH), (2, NORTH), (3, SOUTH), (3, NORTH)):
-        index.add(digest(number), KeptLetter(digest(100 + number), who, 10 * number))
-    assert index.totals == LetterTotals(3, 60)
+        index.add(digest(number), PrivateDataEntry(digest(100 + number), who, 10 * number))
+    assert index.totals == PrivateDataTotals(3, 60)
     index.remove([digest(1), digest(1), digest(9)])
-    again = LetterIndex(store)
-    assert again.totals == index.totals == LetterTotals(2, 50)
-    assert again.find(digest(3)) == KeptLetter(digest(103), SOUTH, 30)
+    again = PrivateDataIndex(store)
+    assert again.totals == index.totals == PrivateDataTotals(2, 50)
+    assert again.find(digest(3)) == PrivateDataEntry(digest(103), SOUTH, 30)
     assert again.digests() == {digest(2), digest(3)}
     assert [again.has_envelope(digest(100 + number)) for number in (1, 2)] == [False, True]
     again.remove([digest(2), digest(3)])
-    assert LetterIndex(store).totals == LetterTotals(0, 0)
+    assert PrivateDataIndex(store).totals == PrivateDataTotals(0, 0)
     assert not list(store.iterate(b""))
 
 
 def test_each_wrong_answer_counts_once_and_after_a_start_too() -> None:
     store = MemoryKV()
-    index = LetterIndex(store)
-    index.add(digest(1), KeptLetter(digest(101), NORTH, 10))
+    index = PrivateDataIndex(store)
+    index.add(digest(1), PrivateDataEntry(digest(101), NORTH, 10))
     assert index.wrong_answers(digest(1)) == 0
     assert [index.wrong_answers(digest(1), digest(one)) for one in (7, 8, 7)] == [1, 2, 2]
-    assert LetterIndex(store).wrong_answers(digest(1)) == 2
+    assert PrivateDataIndex(store).wrong_answers(digest(1)) == 2
     assert index.wrong_answers(digest(2)) == 0
     index.remove([digest(1)])
     assert not list(store.iterate(b""))
 
 
 def test_an_institution_leaves_only_so_much(monkeypatch: pytest.MonkeyPatch) -> None:
-    index = LetterIndex(MemoryKV())
+    index = PrivateDataIndex(MemoryKV())
     monkeypatch.setattr(private_data, "LETTERS_MAX", 2)
     monkeypatch.setattr(private_data, "LETTERS_BYTES_MAX", 50)
-    index.add(digest(1), KeptLetter(digest(101), NORTH, 30))
+    index.add(digest(1), PrivateDataEntry(digest(101), NORTH, 30))
     with pytest.raises(Refused, match=r"letters\.full"):
-        index.add(digest(2), KeptLetter(digest(102), NORTH, 21))
-    index.add(digest(2), KeptLetter(digest(102), NORTH, 1))
+        index.add(digest(2), PrivateDataEntry(digest(102), NORTH, 21))
+    index.add(digest(2), PrivateDataEntry(digest(102), NORTH, 1))
     with pytest.raises(Refused, match=r"letters\.full"):
-        index.add(digest(3), KeptLetter(digest(103), NORTH, 1))
-    index.add(digest(3), KeptLetter(digest(103), SOUTH, 50))
-    assert index.totals == LetterTotals(3, 81)
+        index.add(digest(3), PrivateDataEntry(digest(103), NORTH, 1))
+    index.add(digest(3), PrivateDataEntry(digest(103), SOUTH, 50))
+    assert index.totals == PrivateDataTotals(3, 81)

@@ -109,6 +109,6 @@ def test_why_a_node_ended(tmp_path: Path) -> None:
     log = tmp_path / processes.LOG_FILE
     long = "{" + "x" * 500 + "}\n"
     log.write_text(f"error: of the last run\n{long * 3}error: rules.missing: referral\nwhat to do: install\n")
-    assert processes.last_words(tmp_path, 100) == "error: rules.missing: referral\nwhat to do: install"
+    assert processes.exit_reason(tmp_path, 100) == "error: rules.missing: referral\nwhat to do: install"
     log.write_text(f"{long * 3}Segmentation fault\n")
-    assert processes.last_words(tmp_path, 20) == "}\nSegmentation fault"
+    assert processes.exit_reason(tmp_path, 20) == "}\nSegmentation fault"

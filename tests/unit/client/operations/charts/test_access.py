@@ -26,7 +26,7 @@ from consilium.client.session import Session, new_id
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
-from consilium.node.custody import releasing
+from consilium.node.custody import release_page
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
 from tests.compiled_path import needs_compiled
@@ -537,7 +537,7 @@ async def test_what_does_not_fit_into_memory_is_not_fetched(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked = await asked_for(care, 3)
-    monkeypatch.setattr(releasing, "PAGE_PARTIALS_MAX", 1)
+    monkeypatch.setattr(release_page, "PAGE_PARTIALS_MAX", 1)
     monkeypatch.setattr(releases, "FETCH_BYTES_MAX", 100)
     with pytest.raises(Refused, match=r"custodian\.release_too_large"):
         await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
@@ -660,7 +660,7 @@ async def test_an_author_may_seal_to_itself_what_it_likes_but_not_break_others(c
     context = Context(care.harness.chain_id, new_id(), compartment, number, care.north.identity)
     record = sealing.seal(b"x" * 100, context, epoch.point, care.north.wallet.author_keys, [], HEADER)
     cut = record.envelope[:-20]
-    digest, anchor = layout.seals_of(cut, context)
+    digest, anchor = layout.envelope_digests_of(cut, context)
     assert digest == envelope_digest(cut)
     await care.service.put_envelopes([cut])
     body = records.AnchorRecord(

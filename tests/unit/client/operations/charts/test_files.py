@@ -270,15 +270,15 @@ async def test_what_is_damaged_gets_no_name(hospital: Hospital, scan: Path) -> N
 async def test_a_sending_that_was_cut_off_goes_on(
     hospital: Hospital, scan: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write = vault_streams.Resumed.write
+    write = vault_streams.ResumableUpload.write
 
-    def until_half(self: vault_streams.Resumed, piece: bytes) -> None:
+    def until_half(self: vault_streams.ResumableUpload, piece: bytes) -> None:
         if self.size >= SIZE // 2:
             raise Refused("vault.unavailable")
         write(self, piece)
 
     with monkeypatch.context() as patched:
-        patched.setattr(vault_streams.Resumed, "write", until_half)
+        patched.setattr(vault_streams.ResumableUpload, "write", until_half)
         with pytest.raises(Refused):
             await hospital.sent(scan)
     assert hospital.vault.totals().envelopes == 0
@@ -294,11 +294,11 @@ async def test_a_sending_that_was_cut_off_goes_on(
 async def test_an_answer_that_was_lost_is_not_recorded_twice(
     hospital: Hospital, scan: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def lost(self: encrypted_files.SealedFile) -> None:
+    def lost(self: encrypted_files.StagedFile) -> None:
         raise Killed
 
     with monkeypatch.context() as patched:
-        patched.setattr(encrypted_files.SealedFile, "forget", lost)
+        patched.setattr(encrypted_files.StagedFile, "forget", lost)
         with pytest.raises(Killed):
             await hospital.sent(scan)
     await hospital.care.tick()
@@ -339,7 +339,7 @@ async def test_two_do_not_write_one_file(hospital: Hospital, scan: Path) -> None
     await hospital.permit()
     with partial_files.PartFile(scan.with_name("read")):
         assert await code_of(hospital.read(done.record, scan.with_name("read"))) == "cli.unwritable"
-    with encrypted_files.SealedFile(scan, scan.parent):
+    with encrypted_files.StagedFile(scan, scan.parent):
         assert await code_of(hospital.sent(scan)) == "cli.unwritable"
 
 

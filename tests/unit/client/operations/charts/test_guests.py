@@ -12,11 +12,11 @@ from consilium.client.operations.charts import guests
 from consilium.client.operations.consent import consent, representation
 from consilium.client.operations.network.history import accesses_of, consents_of
 from consilium.client.operations.records import erasure
-from consilium.client.rpc.letters import TRIES_MAX
+from consilium.client.rpc.private_data_calls import TRIES_MAX
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.contracts.people.guests import GUESTS, door_id
-from consilium.gateway.consent.actors import called
+from consilium.gateway.consent.actors import reference_of_identity
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, note
 
 
@@ -47,7 +47,7 @@ async def test_a_guest_reads_what_was_shared_and_the_patient_sees_it(care: Memor
     assert (shared.patient, shared.label, shared.name) == (care.petra.identity, "Dr Miller", "Petra")
     assert [one.class_code for one in shared.compartments] == [GENERAL]
     assert opened.wallet.identity == link.guest
-    assert await called(care.patient, link.guest) == f"RelatedPerson/{link.guest.hex()}"
+    assert await reference_of_identity(care.patient, link.guest) == f"RelatedPerson/{link.guest.hex()}"
     assert sorted(await read(care, opened)) == sorted(note("note", index) for index in range(2))
     (line,) = await accesses_of(care.rpc, care.petra.identity)
     assert (line.reader, line.allow, line.purpose) == (link.guest, True, "PATRQT")
@@ -104,7 +104,7 @@ async def test_a_link_is_called_over_before_its_end_is_certified(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     link = await invite(care)
-    place = door_id(share_link.door_of(share_link.secret_in(link.token)).public)
+    place = door_id(share_link.link_key_of(share_link.secret_in(link.token)).public)
     before = await care.south.state(GUESTS, place)
     await guests.dismiss(care.patient, link.guest)
     await care.tick()

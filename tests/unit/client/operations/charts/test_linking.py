@@ -79,7 +79,7 @@ class Two:
         asked = await access.request(reader, "TREAT", compartments=[class_map.compartment(code)])
         return asked.decision.verdicts[0].basis
 
-    async def found(self, wallet: Wallet) -> list[document.Sealed]:
+    async def found(self, wallet: Wallet) -> list[document.VerifiedLink]:
         """The links that whoever reads the chart finds."""
         opened = []
         for line in await history.records_of(self.care.rpc, wallet.identity):  # type: ignore[arg-type]

@@ -11,7 +11,12 @@ import pytest
 
 from consilium.client.crypto import records
 from consilium.client.crypto.envelope import Context
-from consilium.client.crypto.sharing import CompartmentKey, CompartmentSecret, make_compartment, seal_parcels
+from consilium.client.crypto.sharing import (
+    CompartmentKey,
+    CompartmentSecret,
+    encrypt_key_shares,
+    make_compartment,
+)
 from consilium.client.operations.consent import summaries
 from consilium.client.operations.consent.summaries import Person
 from consilium.client.rpc.emergency import OpenedValue
@@ -33,7 +38,7 @@ SECRET = make_compartment(2, 2)
 
 def parcels(secret: CompartmentSecret = SECRET, key: bytes = KEY) -> tuple[bytes, ...]:
     public = CompartmentKey(CHAIN, key, 0, secret.commitments)
-    return seal_parcels(secret, public, (LEE.encryption_public, KIM.encryption_public))
+    return encrypt_key_shares(secret, public, (LEE.encryption_public, KIM.encryption_public))
 
 
 SHARES = parcels()

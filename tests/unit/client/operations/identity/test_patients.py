@@ -254,6 +254,6 @@ def test_what_is_no_card_is_refused() -> None:
     wrong = "B" if key[-1] != "B" else "C"
     for text in ("", key[:-1], f"U{key[1:]}", key[:-1] + wrong, "196408233234"):
         with pytest.raises(Refused):
-            cards.place_of(text)
+            cards.one_time_key_hash(text)
     misread = key.translate(str.maketrans("10", "LO")).lower().replace("-", " ")
-    assert cards.place_of(key) == cards.place_of(misread)
+    assert cards.one_time_key_hash(key) == cards.one_time_key_hash(misread)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consilium.client.operations.identity import staff
-from consilium.client.rpc.staff_names import Question, SignedNames, StaffName, names_digest
+from consilium.client.rpc.staff_names import SignedNames, StaffName, StaffNamesRequest, names_digest
 from consilium.client.wallet import Wallet
 from consilium.testkit.memory.network import network, staff as employed
 
@@ -20,7 +20,7 @@ async def test_only_the_employers_signature_gives_a_name(monkeypatch: pytest.Mon
         people = [lee.identity, kim.identity, care.petra.identity]
 
         def answered_by(signer: Wallet) -> None:
-            async def answer(_: Any, institution: bytes, __: bytes, asked: Question) -> SignedNames:
+            async def answer(_: Any, institution: bytes, __: bytes, asked: StaffNamesRequest) -> SignedNames:
                 names = tuple(
                     StaffName(one, "Dr. Lee") for one in (*asked.practitioners, care.petra.identity)
                 )

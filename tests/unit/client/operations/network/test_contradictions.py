@@ -11,7 +11,7 @@ from consilium.client import events
 from consilium.client.operations.network import contradictions as told_of
 from consilium.client.operations.network.contradictions import contradictions
 from consilium.client.rpc import Cursor
-from consilium.client.rpc.answers import EventAt
+from consilium.client.rpc.results import EventAt
 from consilium.consensus.evidence import Evidence, VoteKind, make_evidence
 from consilium.consensus.messages import (
     PreparedAt,

@@ -10,7 +10,7 @@ import pytest
 from consilium.client import events
 from consilium.client.operations.network import governance
 from consilium.client.rpc import Cursor
-from consilium.client.rpc.answers import EventAt
+from consilium.client.rpc.results import EventAt
 from consilium.contracts.kernel import settings
 from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import (

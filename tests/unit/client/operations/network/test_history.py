@@ -11,7 +11,7 @@ from consilium.client import events
 from consilium.client.operations.consent import consent as consenting, representation
 from consilium.client.operations.network import history
 from consilium.client.rpc import BEFORE_ALL, Cursor
-from consilium.client.rpc.answers import EventAt
+from consilium.client.rpc.results import EventAt
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import (
     accounting,

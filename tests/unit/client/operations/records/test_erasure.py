@@ -27,7 +27,7 @@ from consilium.client.operations.records.erasure_certificate import (
 )
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
-from consilium.contracts.erasure.forgetting import AttestErasure
+from consilium.contracts.erasure.erasure_types import AttestErasure
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import ChainHarness

@@ -15,7 +15,7 @@ from consilium.ledger import codec
 from consilium.ledger.merkle import merkle_root
 from consilium.ledger.state import Overlay
 from consilium.ledger.transaction import Operation
-from consilium.node.custody.local_reads.committer import GATHER_MS, Owed, ReadingsCommitter
+from consilium.node.custody.local_reads.committer import GATHER_MS, ReadBacklog, ReadingsCommitter
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.storage.kv import MemoryKV
 from consilium.testkit.contracts import DORA, PAUL, PETRA, SOUTH, Actor, ContractHarness, some
@@ -37,7 +37,7 @@ class Hospital:
         self.store = MemoryKV()
         self.clock_ms = self.world.time_ms
         self.reach = "whole"
-        self.seen: list[Owed] = []
+        self.seen: list[ReadBacklog] = []
         self.start()
 
     def start(self) -> None:

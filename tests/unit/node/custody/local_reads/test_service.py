@@ -12,7 +12,7 @@ from consilium.client.crypto import boxes
 from consilium.client.crypto.envelope import Context
 from consilium.client.crypto.records import open_with_key
 from consilium.client.operations.records import erasure, records as recording
-from consilium.client.rpc.local_access_log import OwnRequest, look_digest
+from consilium.client.rpc.local_access_log import LocalAccessRequest, look_digest
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import readings
 from consilium.contracts.records import records
@@ -20,7 +20,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.custody.local_reads import service as desks
 from consilium.node.custody.local_reads.log import OwnReadingLog
-from consilium.node.custody.local_reads.service import CLOCK_MS_MAX, OwnRecordsDesk
+from consilium.node.custody.local_reads.service import CLOCK_MS_MAX, LocalReadService
 from consilium.runtime.clock import NodeClock
 from consilium.storage.kv import MemoryKV
 from consilium.testkit.memory.chain import wallet_of
@@ -39,7 +39,7 @@ class Clinic:
         wallet = self.care.harness.wallets[0]
         state = self.care.node.executor.store.state
         log = OwnReadingLog(self.store, wallet.identity, readings.log_of(state, wallet.identity))
-        self.desk = OwnRecordsDesk(
+        self.desk = LocalReadService(
             log=log,
             wallet=wallet,
             chain_id=self.care.harness.chain_id,
@@ -48,9 +48,9 @@ class Clinic:
             clock=NodeClock(self.care.node.clock.now_ms),
         )
 
-    def asked(self, who: Wallet | None = None, **changes: Any) -> OwnRequest:
+    def asked(self, who: Wallet | None = None, **changes: Any) -> LocalAccessRequest:
         reader = who or self.lee
-        request = OwnRequest(
+        request = LocalAccessRequest(
             patient=self.care.petra.identity,
             reader=reader.identity,
             reader_key=reader.signing.public,
@@ -64,7 +64,7 @@ class Clinic:
         digest = request.digest(self.care.harness.chain_id, self.desk.institution)
         return replace(request, signature=reader.signing.sign(digest))
 
-    def refused(self, request: OwnRequest) -> str:
+    def refused(self, request: LocalAccessRequest) -> str:
         count = self.desk.log.count
         with pytest.raises(Refused) as refusal:
             self.desk.open(request)

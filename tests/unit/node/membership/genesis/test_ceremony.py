@@ -18,14 +18,14 @@ from consilium.ledger.execution import execute_genesis
 from consilium.ledger.genesis import genesis_from_json, genesis_to_json
 from consilium.ledger.state import MemoryState
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import FoundingCard, Place
+from consilium.node.membership.genesis.ceremony import FoundingCard, NodeEndpoints
 from consilium.runtime import files
 
 TIME_MS = 1_800_000_000_000
 
 
 def make(folder: Path, name: str, port: int = 7100, **more: object) -> FoundingCard:
-    place = Place(f"{name}.example:{port}", ("127.0.0.1", port), **more)  # type: ignore[arg-type]
+    place = NodeEndpoints(f"{name}.example:{port}", ("127.0.0.1", port), **more)  # type: ignore[arg-type]
     return ceremony.make_folder(
         folder / name, name, place, "a passphrase", passphrase_file="passphrase", cost=LOCAL_COST
     )

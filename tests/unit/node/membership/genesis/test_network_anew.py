@@ -18,7 +18,7 @@ from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.genesis import Genesis, genesis_block, genesis_from_json, genesis_to_json
 from consilium.ledger.transaction import Operation, sign_transaction, verify_transaction
 from consilium.node.membership.genesis import ceremony as founding
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.stores.disk import (
     init_stores,
     read_genesis,
@@ -35,7 +35,7 @@ def found(folder: Path, network: str, time_ms: int) -> Genesis:
         founding.make_folder(
             folder / name,
             name,
-            Place(f"{name}.example:7100", ("127.0.0.1", 7100)),
+            NodeEndpoints(f"{name}.example:7100", ("127.0.0.1", 7100)),
             "a passphrase",
             passphrase_file="passphrase",
             cost=LOCAL_COST,

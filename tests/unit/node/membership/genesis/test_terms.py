@@ -10,7 +10,7 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.settings import DEFAULTS
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony, terms
-from consilium.node.membership.genesis.ceremony import FoundingCard, Place
+from consilium.node.membership.genesis.ceremony import FoundingCard, NodeEndpoints
 
 TIME_MS = 1_700_000_000_000
 
@@ -21,7 +21,7 @@ def cards(tmp_path: Path) -> list[FoundingCard]:
         ceremony.make_folder(
             tmp_path / name,
             name,
-            Place(f"127.0.0.1:{7100 + number}", ("127.0.0.1", 0)),
+            NodeEndpoints(f"127.0.0.1:{7100 + number}", ("127.0.0.1", 0)),
             "a long passphrase",
             cost=LOCAL_COST,
         )

@@ -10,7 +10,7 @@ import pytest
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.loader import Config
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.membership.invitations.invitation import Invitation
 from consilium.node.membership.invitations.issuing import issue
 
@@ -20,7 +20,7 @@ DAY_MS = 24 * 60 * 60 * 1_000
 @pytest.fixture
 def host(tmp_path: Path) -> Config:
     """The folder of a founder whose node does not run."""
-    place = Place("west.example:7100", ("127.0.0.1", 7100), ("127.0.0.1", 9))
+    place = NodeEndpoints("west.example:7100", ("127.0.0.1", 7100), ("127.0.0.1", 9))
     card = ceremony.make_folder(
         tmp_path / "west", "west", place, "a passphrase", passphrase_file="x", cost=LOCAL_COST
     )

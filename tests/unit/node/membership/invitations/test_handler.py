@@ -21,10 +21,10 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import Overlay
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Operation
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.membership.invitations import invitee_store
-from consilium.node.membership.invitations.handler import Answer, Reception
-from consilium.node.membership.invitations.invitee_store import Arrival, Visitor, VisitorsBook
+from consilium.node.membership.invitations.handler import Answer, InvitationHandler
+from consilium.node.membership.invitations.invitee_store import Arrival, InvitationStore, Visitor
 from consilium.node.membership.invitations.progress import Ledger
 from consilium.testkit import contracts as w
 from tests.unit.contracts.network.test_governance import A, B, C, Council
@@ -69,10 +69,10 @@ class Table:
         self.host = load_config(self.host.folder / CONFIG_FILE, {})
         return self.host
 
-    def start(self) -> Reception:
+    def start(self) -> InvitationHandler:
         names = {self.council.node(one).key.public: one.name for one in (A, B, C)}
         council = self.council
-        return Reception(
+        return InvitationHandler(
             config=load_config(self.host.folder / CONFIG_FILE, {}),
             chain_id=council.chain_id,
             ledger=lambda: Ledger(council.state, council.time_ms, council.validators, names),
@@ -83,7 +83,7 @@ class Table:
 
     def arrival(self, tmp_path: Path, name: str = "anna") -> Arrival:
         """A newcomer's card, signed for this network."""
-        place = Place(f"{name}.example:7100", ("127.0.0.1", 7100))
+        place = NodeEndpoints(f"{name}.example:7100", ("127.0.0.1", 7100))
         card = ceremony.make_folder(tmp_path / name, name, place, "a passphrase", cost=LOCAL_COST)
         wallet = Wallet.create(name, ceremony.INSTITUTION_ROLE)
         key = ceremony.files.load_node_key(tmp_path / name / "node.key")
@@ -98,7 +98,7 @@ class Table:
         return Arrival(card, Hex64(wallet.signing.sign(digest)))
 
 
-async def said(desk: Reception, key: bytes, arrival: Any) -> Answer:
+async def said(desk: InvitationHandler, key: bytes, arrival: Any) -> Answer:
     return decode_json(await desk.attend(key, encode_json(arrival)), Answer)
 
 
@@ -142,7 +142,7 @@ async def test_killed_anywhere_it_goes_on(tmp_path: Path, host: Config, shared: 
         (candidate,) = ballot.candidates(table.council.state)
         assert candidate.key == arrival.card.node_key
         assert table.submitted == 5 - shared
-        VisitorsBook(host.folder).end(key, "joined")
+        InvitationStore(host.folder).end(key, "joined")
 
 
 def open_proposals(table: Table) -> list[bytes]:
@@ -169,7 +169,7 @@ async def test_an_invitation_is_good_for_one_card(tmp_path: Path, host: Config) 
 
 async def test_it_can_be_taken_back(tmp_path: Path, host: Config) -> None:
     table, invitation = Table(host), invited(host)
-    desk, book = table.start(), VisitorsBook(host.folder)
+    desk, book = table.start(), InvitationStore(host.folder)
     assert [one.name for one in book.take_back("St. Anna")] == ["St. Anna"]
     await desk.look()
     assert (await said(desk, invitation.key.public, table.arrival(tmp_path))).code == "invitation.taken_back"
@@ -211,7 +211,7 @@ def test_there_is_a_limit(host: Config, monkeypatch: pytest.MonkeyPatch) -> None
         invited(host, name)
     with pytest.raises(Refused, match=r"invitation\.too_many"):
         invited(host, "three")
-    book = VisitorsBook(host.folder)
+    book = InvitationStore(host.folder)
     book.take_back("one")
     invited(host, "three")
     assert sorted(one.name for one in book.visitors() if not one.ending) == ["three", "two"]
@@ -219,7 +219,7 @@ def test_there_is_a_limit(host: Config, monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_one_that_ended_makes_room(host: Config) -> None:
     past = Visitor(Hex32(bytes(32)), "late", "validator", [], time.time_ns() // 1_000_000 - DAY_MS)
-    book = VisitorsBook(host.folder)
+    book = InvitationStore(host.folder)
     book.invite(past)
     invited(host)
     assert [one.name for one in book.visitors()] == ["St. Anna"]

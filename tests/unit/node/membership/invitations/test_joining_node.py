@@ -14,14 +14,14 @@ from consilium.config.layout import CARD_FILE, CONFIG_FILE
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
-from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.genesis.ceremony import NodeEndpoints
 from consilium.node.membership.invitations import joining_node
 from consilium.node.membership.invitations.invitation import Invitation, read_invitation, to_json
 from consilium.node.stores.disk import open_stores
 from consilium.node.stores.promises import promise_owner
 from consilium.runtime.files import load_node_key
 
-PLACE = Place("st-anna.example:7100", ("127.0.0.1", 7100))
+PLACE = NodeEndpoints("st-anna.example:7100", ("127.0.0.1", 7100))
 KILLED = 9
 
 

@@ -15,13 +15,13 @@ from consilium.contracts.network.ballot import CANDIDATE_LIFETIME_MS, PROPOSAL_L
 from consilium.contracts.people import credentials
 from consilium.ledger import codec
 from consilium.node.membership.keys import expiry
-from consilium.node.membership.keys.expiry import Ending, EndingWatch
+from consilium.node.membership.keys.expiry import ExpiringItem, ExpiryWatch
 from consilium.storage.chain import ChainStore
 from consilium.testkit import contracts as w
 from tests.unit.contracts.network.test_governance import NEW_NODE, A, B, C, Council
 
 DAY_MS = 24 * 60 * 60 * 1000
-YEAR = Ending("certificate", "rpc", "it", 0, 365 * DAY_MS)
+YEAR = ExpiringItem("certificate", "rpc", "it", 0, 365 * DAY_MS)
 
 
 @pytest.mark.parametrize(("days", "near_days"), [(365, 30), (90, 22), (14, 3), (6, 1)])
@@ -108,7 +108,7 @@ def test_what_is_near_is_said_and_all_is_measured(monkeypatch: pytest.MonkeyPatc
     world = w.ContractHarness()
     chain = cast(ChainStore, Chain(world))
     config, day_39 = cast(Config, None), 39 * DAY_MS
-    watch = EndingWatch(lambda: config, chain, lambda: world.validators, None, wall_ms=lambda: day_39)
+    watch = ExpiryWatch(lambda: config, chain, lambda: world.validators, None, wall_ms=lambda: day_39)
     watch.look()
     said = watch.status()
     assert [one["reason"] for one in said["soon"]] == ["one ends at 1970-02-10 00:00 UTC"]
@@ -122,11 +122,11 @@ async def test_the_status_says_so_until_the_first_search_has_told(monkeypatch: p
     world, through, looked = w.ContractHarness(), asyncio.Event(), asyncio.Queue[dict[str, Any]]()
     loop = asyncio.get_running_loop()
 
-    async def slowly(*_: object) -> list[Ending]:
+    async def slowly(*_: object) -> list[ExpiringItem]:
         await through.wait()
-        return [Ending("credential", "ab", "a licence", 0, world.time_ms + 1)]
+        return [ExpiringItem("credential", "ab", "a licence", 0, world.time_ms + 1)]
 
-    class Watched(EndingWatch):
+    class Watched(ExpiryWatch):
         def look(self) -> None:
             before = self.status()
             super().look()

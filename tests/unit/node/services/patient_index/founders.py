@@ -13,7 +13,7 @@ from consilium.client.operations.identity.patients import Member
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.node.services.patient_index.service import PatientDesk
+from consilium.node.services.patient_index.service import PatientIndexService
 from consilium.runtime.clock import NodeClock
 from consilium.testkit.memory.network import MemoryNetwork
 from consilium.testkit.memory.rpc import MemoryRpcClient
@@ -36,11 +36,11 @@ class Founders:
 
     ward: MemoryNetwork
     folder: Path
-    desks: list[PatientDesk]
+    desks: list[PatientIndexService]
     members: list[Member]
     sessions: list[Session]
 
-    def desk(self, index: int) -> PatientDesk:
+    def desk(self, index: int) -> PatientIndexService:
         """The desk of an institution, as after a start."""
         return desk_of(self.ward, self.folder, index)
 
@@ -59,8 +59,8 @@ class Founders:
             await patients.install(session, deals)
 
 
-def desk_of(ward: MemoryNetwork, folder: Path, index: int) -> PatientDesk:
-    return PatientDesk(
+def desk_of(ward: MemoryNetwork, folder: Path, index: int) -> PatientIndexService:
+    return PatientIndexService(
         folder=folder / str(index),
         wallet=ward.harness.wallets[index],
         chain_id=ward.harness.chain_id,

@@ -17,8 +17,8 @@ from consilium.client.wallet import Wallet, cards
 from consilium.formats.national_identifiers import official_number
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index import service as desks
-from consilium.node.services.patient_index.api import Question
-from consilium.node.services.patient_index.service import QUESTION_AGE_MS_MAX, PatientDesk
+from consilium.node.services.patient_index.api import SignedLookup
+from consilium.node.services.patient_index.service import QUESTION_AGE_MS_MAX, PatientIndexService
 from consilium.runtime.clock import NodeClock
 from consilium.testkit.memory import network as acting
 from consilium.testkit.memory.network import code_of, network, staff
@@ -38,12 +38,14 @@ async def three(tmp_path: Path) -> AsyncIterator[Founders]:
         yield found
 
 
-def question(three: Founders, who: Wallet, to: int = NORTH, *, method="patients.look", **changes) -> Question:
+def question(
+    three: Founders, who: Wallet, to: int = NORTH, *, method="patients.look", **changes
+) -> SignedLookup:
     """What `who` signs for an institution, with changes that were not signed."""
     asker = Asker(three.ward.harness.chain_id, who.identity, who.signing)
     now_ms = changes.pop("now_ms", three.ward.node.clock.now_ms())
     said = asker.question(three.members[to].institution, method, changes.pop("payload", LOCATOR), now_ms)
-    whole = Question(who.identity, who.signing.public, now_ms, bytes.fromhex(said["signature"]))
+    whole = SignedLookup(who.identity, who.signing.public, now_ms, bytes.fromhex(said["signature"]))
     return whole._replace(**changes)
 
 
@@ -157,7 +159,7 @@ async def test_deals_of_strangers_are_no_key(three: Founders) -> None:
 
 
 async def test_a_node_of_nobody_refuses(tmp_path: Path) -> None:
-    desk = PatientDesk(
+    desk = PatientIndexService(
         folder=tmp_path,
         wallet=None,
         chain_id=bytes(32),

@@ -9,21 +9,21 @@ from types import SimpleNamespace
 from typing import Any
 
 from consilium.client.crypto.envelope import envelope_digest
-from consilium.client.rpc.letters import Correspondent
+from consilium.client.rpc.private_data_calls import PrivateDataSigner
 from consilium.client.rpc.values import decode_json, encode_json, from_json_value
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.letters import LetterKind
+from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.state import StateReader
 from consilium.node.rpc.dispatch import Caller, Context
 from consilium.node.rpc.methods import METHODS
-from consilium.node.services.private_data.service import LetterDesk
-from consilium.node.services.private_data.sweep import LetterSweep
+from consilium.node.services.private_data.service import PrivateDataService
+from consilium.node.services.private_data.sweep import PrivateDataSweep
 from consilium.runtime.clock import NodeClock
 from consilium.storage.kv import MemoryKV
 from consilium.storage.vault.disk import Vault
-from consilium.storage.vault.private_data import LetterIndex
+from consilium.storage.vault.private_data import PrivateDataIndex
 from consilium.testkit.contracts import Actor, ContractHarness
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.nodes import WorldNode
@@ -38,13 +38,13 @@ class PostNode(WorldNode):
         self.behind: StateReader | None = None
         self.store = MemoryKV()
         self.vault = Vault(self.store, envelope_digest, create=True)
-        self.index = LetterIndex(self.store)
+        self.index = PrivateDataIndex(self.store)
         self.block = asyncio.Event()
         self.looked = asyncio.Event()
         self.confirmations = 0
         self.is_current = True
         self.asked: list[tuple[str, dict[str, Any]]] = []
-        self.desk = LetterDesk(
+        self.desk = PrivateDataService(
             chain_id=world.chain_id,
             ledger=self,
             kinds=lambda: kinds,
@@ -54,7 +54,7 @@ class PostNode(WorldNode):
             confirm=self._confirm,
             next_block=self._next_block,
         )
-        self.sweep = LetterSweep(
+        self.sweep = PrivateDataSweep(
             chain=self,
             time_ms=lambda: world.time_ms,
             kinds=lambda: kinds,
@@ -106,7 +106,7 @@ class PostNode(WorldNode):
         session.wallet = SimpleNamespace(signing=who.key)  # type: ignore[assignment]
         return session
 
-    def correspondent(self, who: Actor | SigningKey) -> Correspondent:
+    def correspondent(self, who: Actor | SigningKey) -> PrivateDataSigner:
         if isinstance(who, SigningKey):
-            return Correspondent(self.world.chain_id, None, who)
-        return Correspondent(self.world.chain_id, who.id, who.key)
+            return PrivateDataSigner(self.world.chain_id, None, who)
+        return PrivateDataSigner(self.world.chain_id, who.id, who.key)

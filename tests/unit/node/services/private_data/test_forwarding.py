@@ -11,13 +11,13 @@ import pytest
 
 from consilium.client.crypto.boxes import BOX_OVERHEAD_BYTES
 from consilium.client.private_data import fetch, leave
-from consilium.client.rpc.letters import LETTER_BYTES_MAX, TRIES_MAX, check_of
+from consilium.client.rpc.private_data_calls import LETTER_BYTES_MAX, TRIES_MAX, check_of
 from consilium.contracts.people import guests
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.peers.messages import LIMITS, Kind, LetterAnswer, LetterAsk, LetterRequest
 from consilium.node.services.private_data import forwarding
-from consilium.node.services.private_data.forwarding import PASSES_ON, LetterPost
+from consilium.node.services.private_data.forwarding import PASSES_ON, PrivateDataForwarder
 from consilium.storage.schema import ENVELOPE
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH, ContractHarness, actor
 from tests.unit.contracts import care
@@ -47,7 +47,7 @@ class Net:
                 connected=lambda number=number: frozenset(self.keys[one] for one in links[number]),
                 send=lambda peer, kind, body, number=number: self.send(number, peer, kind, body),
             )
-            node.desk = LetterPost(own, peers, self.about, lambda: self.keys[:validators])
+            node.desk = PrivateDataForwarder(own, peers, self.about, lambda: self.keys[:validators])
 
     def about(self, peer: bytes) -> str:
         return "shared=4" if self.keys.index(peer) in self.old else f"shared=4 {PASSES_ON}"

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from consilium.client.rpc import letters as rpc
-from consilium.client.rpc.letters import TRIES_MAX, check_of, letter_digest
+from consilium.client.rpc import private_data_calls as rpc
+from consilium.client.rpc.private_data_calls import TRIES_MAX, check_of, letter_digest
 from consilium.contracts.people import guests
 from consilium.ledger.errors import Refused
 from consilium.node.services.private_data import service as desks
-from consilium.storage.vault.private_data import LetterIndex
+from consilium.storage.vault.private_data import PrivateDataIndex
 from consilium.testkit.contracts import DAY_MS, NORTH, PAUL, PETRA, ContractHarness, actor, some
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_erasure_cases import erasing
@@ -67,7 +67,7 @@ async def test_tries_run_out_for_good_and_the_patient_reads_on(node: Any) -> Non
     assert said[-2] == "letters.wrong_answer: the node allows one more try"
     assert said[-1].startswith("letters.locked")
     assert (await told(fetch(node, RIGHT))).startswith("letters.locked")
-    node.desk._index = LetterIndex(node.store)  # as after a start
+    node.desk._index = PrivateDataIndex(node.store)  # as after a start
     assert (await told(fetch(node, RIGHT))).startswith("letters.locked")
     assert await fetch(node, None, PETRA) == LETTER
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from consilium.client.crypto import boxes
-from consilium.client.rpc import letters as rpc
+from consilium.client.rpc import private_data_calls as rpc
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.node.services.private_data import service as desks

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consilium.client.rpc.sealed_calls import ANSWER_BYTES_MAX, CALL_BYTES_MAX
+from consilium.client.rpc.encrypted_calls import ANSWER_BYTES_MAX, CALL_BYTES_MAX
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import Validator

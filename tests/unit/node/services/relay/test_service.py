@@ -15,7 +15,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.node.services.relay import service
-from consilium.node.services.relay.api import HomeAct
+from consilium.node.services.relay.api import RelayedOperation
 from consilium.testkit.memory.chain import BLOCK_MS, some
 from consilium.testkit.memory.network import code_of
 from consilium.testkit.memory.service import carrying_of
@@ -28,8 +28,8 @@ async def network() -> AsyncIterator[Network]:
         yield one
 
 
-def acts_of(*signed: Any) -> list[HomeAct]:
-    return [HomeAct(one.operation, one.key, codec.encode(one.body)) for one in signed]
+def acts_of(*signed: Any) -> list[RelayedOperation]:
+    return [RelayedOperation(one.operation, one.key, codec.encode(one.body)) for one in signed]
 
 
 async def test_acts_of_people_at_home_become_one_transaction_of_the_institution(network: Network) -> None:
@@ -77,7 +77,7 @@ async def test_each_thing_that_is_wrong_has_its_own_code(network: Network) -> No
     (act,) = acts_of(good)
     chain_id, here = network.harness.chain_id, carrying_of(network.node, network.clinic)
 
-    async def refused(wrong: HomeAct, on: bytes = chain_id) -> str:
+    async def refused(wrong: RelayedOperation, on: bytes = chain_id) -> str:
         return await code_of(here.carry(on, [wrong]))
 
     other_key = act._replace(key=SigningKey(some("another", 32)).public)

@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 
 from consilium.client import signaling
-from consilium.client.rpc.rooms import HEAR, RELAYS, SAY, TEXT_BYTES_MAX, Speaker
+from consilium.client.rpc.signaling_calls import HEAR, RELAYS, SAY, TEXT_BYTES_MAX, SignalingParticipant
 from consilium.client.signaling import Room
 from consilium.config.sections import RoomsSection
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.node.services.signaling import service
-from consilium.node.services.signaling.api import Asked
+from consilium.node.services.signaling.api import SignalingRequest
 from consilium.node.services.signaling.relays import RelayServers
-from consilium.node.services.signaling.service import RoomDesk
+from consilium.node.services.signaling.service import SignalingService
 from consilium.runtime.files import create_secret
 from consilium.testkit.memory.chain import some, until
 from consilium.testkit.memory.network import code_of
@@ -52,12 +52,16 @@ def room_of(network: Network, key: SigningKey, *, far: bool = False, label: str 
     return Room(network.rpc, network.harness.chain_id, thing, key, other=other.public, at=at)
 
 
-def asked(network: Network, method: str, payload: bytes = b"", **changes: Any) -> Asked:
+def asked(network: Network, method: str, payload: bytes = b"", **changes: Any) -> SignalingRequest:
     """A call of the side at home."""
     given = {"thing": talks.ROOM.key(some("talk")), "key": HOME, "time_ms": network.now_ms, **changes}
     chain_id = given.get("chain_id", network.harness.chain_id)
-    call = Speaker(chain_id, given["thing"], given["key"]).call(method, given["time_ms"], payload)
-    return Asked(given["thing"], given["key"].public, given["time_ms"], bytes.fromhex(call["signature"]))
+    call = SignalingParticipant(chain_id, given["thing"], given["key"]).call(
+        method, given["time_ms"], payload
+    )
+    return SignalingRequest(
+        given["thing"], given["key"].public, given["time_ms"], bytes.fromhex(call["signature"])
+    )
 
 
 @pytest.mark.parametrize("far", [False, True])
@@ -111,7 +115,7 @@ async def test_a_listener_waits_for_so_long_and_a_side_has_so_many(
 async def test_who_may_not_enter_is_told_why(network: Network) -> None:
     here, thing = network.service.rooms, talks.ROOM.key(some("talk"))
 
-    async def refused(call: Asked, text: bytes = b"?", at: RoomDesk = here) -> str:  # type: ignore[assignment]
+    async def refused(call: SignalingRequest, text: bytes = b"?", at: SignalingService = here) -> str:  # type: ignore[assignment]
         return await code_of(at.say(call, text))
 
     good = asked(network, SAY, b"?")

@@ -12,12 +12,12 @@ import pytest
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records as recording
-from consilium.client.rpc.staff_names import Question, names_digest
+from consilium.client.rpc.staff_names import StaffNamesRequest, names_digest
 from consilium.client.wallet import Wallet
-from consilium.config.staff_names import StaffNames, book_of
+from consilium.config.staff_names import StaffNames, staff_address_book
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
-from consilium.node.services.staff_directory.service import CLOCK_MS_MAX, StaffDesk
+from consilium.node.services.staff_directory.service import CLOCK_MS_MAX, StaffDirectory
 from consilium.runtime.clock import NodeClock
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
@@ -29,7 +29,7 @@ class Clinic:
     def __init__(self, care: MemoryNetwork, folder: Path) -> None:
         self.care, self.lee, self.kim = care, wallet_of("lee"), wallet_of("kim")
         self.own = care.harness.wallets[0]
-        self.desk = StaffDesk(
+        self.desk = StaffDirectory(
             names=StaffNames(folder),
             wallet=self.own,
             chain=care.node.executor.store,
@@ -38,8 +38,8 @@ class Clinic:
             clock=NodeClock(care.node.clock.now_ms),
         )
 
-    def asked(self, who: Wallet, patients: Sequence[bytes] = (), **changes: Any) -> Question:
-        question = Question(
+    def asked(self, who: Wallet, patients: Sequence[bytes] = (), **changes: Any) -> StaffNamesRequest:
+        question = StaffNamesRequest(
             asker=who.identity,
             key=who.signing.public,
             patients=tuple(patients) or (who.identity,),
@@ -61,8 +61,8 @@ async def clinic(tmp_path: Path) -> AsyncIterator[Clinic]:
         found = Clinic(care, tmp_path)
         for one, name in ((found.lee, "Dr. Lee"), (found.kim, "Kim")):
             await recording.enrol(care.north, "practitioner", one)
-            book_of(tmp_path).call(one.identity, name)
-        book_of(tmp_path).call(care.petra.identity, "Petra")  # who does not work there
+            staff_address_book(tmp_path).call(one.identity, name)
+        staff_address_book(tmp_path).call(care.petra.identity, "Petra")  # who does not work there
         yield found
 
 
@@ -103,7 +103,7 @@ async def test_the_institution_signs_its_answer_and_knows_who_asks(clinic: Clini
 def test_a_name_is_text_on_one_line_and_an_edited_list_is_read_again(tmp_path: Path) -> None:
     who, names = bytes(16), StaffNames(tmp_path)
     assert names.all() == {}
-    path = book_of(tmp_path).path
+    path = staff_address_book(tmp_path).path
     for written, shown in (
         ("Dr. Ada Miller", "Dr. Ada Miller"),
         ("\u202eDr.\u0007 \u05d3\u05d4 \u200b", "Dr. \u05d3\u05d4"),

@@ -1,0 +1,111 @@
+"""Locate, lock and remove the demo network's folder.
+
+A folder is removed only if its genesis has the demo network's name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from consilium.ledger.errors import Refused
+from consilium.testkit.cluster import processes
+from consilium.testkit.cluster.folder import GENESIS_FILE, NodeFolder, cluster_genesis, open_cluster
+
+NETWORK: Final = "consilium demo"
+FOLDER: Final = "consilium-demo"
+END_TIMEOUT_S: Final = 5.0
+ENDPOINT_PID_FILE: Final = "endpoint.pid"
+"""The pid file of the FHIR gateway, in a node's folder."""
+
+
+def default_demo_folder() -> Path:
+    """Return the default folder of the demo network."""
+    return Path.home() / FOLDER
+
+
+def shown(folder: Path) -> str:
+    """Format a path with `~` for the home folder."""
+    with contextlib.suppress(ValueError, RuntimeError):
+        return f"~/{folder.relative_to(Path.home())}"
+    return str(folder)
+
+
+def is_demo(folder: Path) -> bool:
+    """Return whether a folder contains a demo network."""
+    if not (folder / GENESIS_FILE).is_file():
+        return False
+    with contextlib.suppress(Refused):
+        return cluster_genesis(folder).network == NETWORK
+    return False
+
+
+@contextlib.contextmanager
+def alone(folder: Path) -> Iterator[None]:
+    """Lock the demo folder against concurrent creation or removal. Raises `Refused` (`demo.busy`, `demo.unwritable`).
+
+    The lock is on the parent folder, which already exists, so it leaves no file and ends with the process.
+    """
+    try:
+        held = os.open(folder.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    except OSError as error:
+        raise Refused("demo.unwritable", f"{folder.parent}: {error.strerror}") from None
+    try:
+        with contextlib.suppress(OSError):  # a file system without locks
+            try:
+                fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise Refused("demo.busy", shown(folder)) from None
+        yield
+    finally:
+        os.close(held)
+
+
+def require_free(folder: Path) -> None:
+    """Check that the network can be created in this folder.
+
+    Raises `Refused` (`demo.folder_taken`, `demo.unwritable`).
+    """
+    try:
+        taken = folder.exists() and (not folder.is_dir() or any(folder.iterdir()))
+    except OSError as error:
+        raise Refused("demo.unwritable", f"{folder}: {error.strerror}") from None
+    if taken:
+        raise Refused("demo.folder_taken", str(folder))
+    if not os.access(folder.parent, os.W_OK | os.X_OK):
+        raise Refused("demo.unwritable", str(folder.parent))
+
+
+def remove_network(folder: Path) -> int:
+    """Kill the demo's nodes, delete the folder, and return how many nodes were running.
+
+    The data is disposable, so there is no clean shutdown.
+
+    Raises:
+        Refused: `demo.folder_taken` if the folder is not a demo network.
+    """
+    if not folder.exists():
+        return 0
+    if not is_demo(folder):
+        if folder.is_dir() and not any(folder.iterdir()):
+            folder.rmdir()
+            return 0
+        raise Refused("demo.folder_taken", str(folder))
+    nodes: list[NodeFolder] = open_cluster(folder)
+    running = [mark for node in nodes if (mark := node.running()) is not None]
+    beside = [mark for node in nodes if (mark := processes.running(node.path, ENDPOINT_PID_FILE)) is not None]
+    for mark in (*running, *beside):
+        mark.send(signal.SIGKILL)
+    for mark in (*running, *beside):
+        mark.wait(END_TIMEOUT_S)
+    try:
+        shutil.rmtree(folder)
+    except OSError as error:
+        raise Refused("demo.unwritable", f"{folder}: {error.strerror}") from None
+    return len(running)

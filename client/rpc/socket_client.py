@@ -1,0 +1,61 @@
+"""An `RpcClient` for one node that sends calls over a shared WebSocket, for programs that make thousands of them.
+
+HTTP overhead exceeds the cost of most calls. A call falls back to HTTP if the socket is lost, or if it must first
+wait for the node to catch up with this client's writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from consilium.client.rpc.client import RpcClient
+from consilium.client.rpc.transport import ConnectionLost, RpcSocket
+
+_T = TypeVar("_T")
+
+
+class SocketClient(RpcClient):
+    """An `RpcClient` that sends calls over one WebSocket and falls back to HTTP."""
+
+    _line: RpcSocket | None = None
+
+    async def __aenter__(self) -> SocketClient:
+        await super().__aenter__()
+        with suppress(ConnectionLost):
+            self._line = await self.socket().__aenter__()
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        line, self._line = self._line, None
+        if line is not None:
+            await line.__aexit__()
+        await super().__aexit__(*error)
+
+    async def _call(
+        self,
+        method: str,
+        params: dict[str, Any],
+        kind: type[_T],
+        *,
+        timeout_s: float | None = None,
+        privileged: bool = False,
+    ) -> _T:
+        url, height = self.urls[0], self._own.height
+        if self._line is not None and self._own.has_reached(url, method, height):
+            limit_s = self._timeout_s if timeout_s is None else timeout_s
+            with suppress(ConnectionLost):
+                answer = await self._line.call(method, params, kind, limit_s)
+                self._own.observe(url, answer, height)
+                return answer
+        return await super()._call(method, params, kind, timeout_s=timeout_s, privileged=privileged)
+
+    async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
+        url, height = self.urls[0], self._own.height
+        if self._line is not None and params and self._own.has_reached(url, method, height):
+            with suppress(ConnectionLost):
+                answers = await self._line.batch(method, params, kind, self._timeout_s)
+                self._own.observe(url, answers, height)
+                return answers
+        return await super()._batch(method, params, kind)

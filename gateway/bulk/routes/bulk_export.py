@@ -1,0 +1,125 @@
+"""Routes for `Group/[id]/$export`: kick-off, status polling, download and deletion.
+
+Source: HL7 FHIR Bulk Data Access 2.0.0, Export.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from aiohttp import hdrs, web
+
+from consilium.client.operations.charts.accounting_export import instant
+from consilium.gateway.bulk.export.jobs import Export, ExportRequest, Exports
+from consilium.gateway.bulk.export.tables import NDJSON, format_of
+from consilium.gateway.bulk.routes.dependencies import RouteDependencies
+from consilium.gateway.bulk.routes.patient_lists import LIST_ID, patients_on
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.core import partial_results
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.rest.addresses import ROOT, base_of, patient_of, self_of
+from consilium.gateway.rest.files import FileDownload
+from consilium.gateway.rest.outcomes import ErrorStatus, HttpError, outcome_of
+from consilium.gateway.rest.parameters import prefer_values, read_parameters
+from consilium.gateway.rest.responses import PRIVATE, encode, http_date
+from consilium.ledger.errors import Refused
+
+SERVED: Final = DeclaredCapabilities(
+    operations={"Group": {"export": "http://hl7.org/fhir/uv/bulkdata/OperationDefinition/group-export"}}
+)
+RETRY_AFTER_S: Final = 2
+FAILED: Final = ErrorStatus(500, "exception")
+NOTES: Final = "notes.ndjson"
+"""The name of the file with an export's warnings, including the standard warning about incomplete results."""
+ENDED: Final = (
+    "Other institutions' records were removed from this export because an access decision has ended or may "
+    "have ended. Export again, with fewer patients if the export is slow."
+)
+
+
+def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) -> list[web.RouteDef]:
+    """Return the bulk export routes."""
+
+    async def begin(request: web.Request) -> web.StreamResponse:
+        asker = await parts.asker(request, "r", "Group")
+        if "respond-async" not in prefer_values(request):
+            raise Refused("gateway.bad_request", "exports are asynchronous: send `Prefer: respond-async`")
+        asked = await read_parameters(request, {"_outputFormat", "_since", "_type", "patient"})
+        since, only = asked.time("_since"), asked.listed("patient")
+        patients = await patients_on(parts, lists, "Group", request.match_info["id"])
+        if only:
+            wanted = {patient_of(one.removeprefix("Patient/")) for one in only}
+            patients = [one for one in patients if one in wanted]
+        order = ExportRequest(
+            request=self_of(request),
+            patients=patients,
+            format=format_of(asked.one("_outputFormat")),
+            types=frozenset(asked.listed("_type")),
+            since_ms=0 if since is None else since.start_ms or 0,
+        )
+        export = exports.begin(asker, order)
+        return web.Response(status=202, headers={**PRIVATE, hdrs.CONTENT_LOCATION: _address(request, export)})
+
+    async def find(request: web.Request) -> Export:
+        return exports.find(await parts.asker(request, "r", "Group"), request.match_info["export"])
+
+    async def poll(request: web.Request) -> web.StreamResponse:
+        export = await find(request)
+        if export.done_ms is None:
+            progress = f"{export.asked} of {len(export.order.patients)} patients"
+            headers = {**PRIVATE, hdrs.RETRY_AFTER: str(RETRY_AFTER_S), "X-Progress": progress}
+            return web.Response(status=202, headers=headers)
+        if export.refusal is not None:
+            raise HttpError(export.refusal.code, export.refusal.detail, FAILED)
+        return web.Response(
+            body=encode(_manifest(export, _address(request, export))),
+            content_type="application/json",
+            headers={**PRIVATE, hdrs.EXPIRES: http_date(export.ends_ms)},
+        )
+
+    async def fetch(request: web.Request) -> web.StreamResponse:
+        export, name = await find(request), request.match_info["file"]
+        if not export.is_whole:
+            raise Refused("gateway.not_found", "the export has no files yet")
+        if name == NOTES:
+            ended = [outcome_of("warning", "expired", ENDED)] if export.others_ended else []
+            lines = b"".join(encode(one) + b"\n" for one in (partial_results.outcome(), *ended))
+            return web.Response(body=lines, content_type=NDJSON.media_type, headers=PRIVATE)
+        try:
+            return FileDownload(export.files.path(name), export.order.format.media_type)
+        except OSError:  # The file was deleted just now.
+            raise Refused("gateway.not_found", "the export file has expired") from None
+
+    async def remove(request: web.Request) -> web.StreamResponse:
+        await exports.remove(await find(request))
+        return web.Response(status=202)
+
+    group, status = f"{ROOT}/Group/{LIST_ID}/$export", f"{ROOT}/$export/{{export:[A-Za-z0-9_\\-]{{1,64}}}}"
+    return [
+        web.get(group, begin),
+        web.post(group, begin),
+        web.get(status, poll),
+        web.delete(status, remove),
+        web.get(f"{status}/{{file:[A-Za-z.]{{1,80}}}}", fetch),
+    ]
+
+
+def _address(request: web.Request, export: Export) -> str:
+    return f"{base_of(request)}/$export/{export.id}"
+
+
+def _manifest(export: Export, address: str) -> dict[str, Any]:
+    output = []
+    for name, file in sorted(export.files.shown.items()):
+        told: dict[str, Any] = {"type": file.type, "url": f"{address}/{name}", "count": file.count}
+        if file.delete_by_ms is not None:
+            told["extension"] = {"deleteBy": instant(file.delete_by_ms)}
+        output.append(told)
+    return {
+        "transactionTime": instant(export.begun_ms),
+        "request": export.order.request,
+        "requiresAccessToken": True,
+        "output": output,
+        "deleted": [],
+        "error": [{"type": "OperationOutcome", "url": f"{address}/{NOTES}"}],
+    }

@@ -1,0 +1,39 @@
+"""The dependencies that the whole-chart routes share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+from aiohttp import web
+
+from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
+from consilium.gateway.bulk.wards.members import KnownPatients, NoKnownPatients
+from consilium.gateway.charts.chart import Charts
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
+
+
+@dataclass(frozen=True, slots=True)
+class RouteDependencies:
+    """Shared route dependencies.
+
+    `clock_ms` is wall time, `names` returns institution names, `known` looks up imported patients, and `systems`
+    are the medical record number systems from `[intake]`.
+    """
+
+    askers: TokenResolver
+    charts: Charts
+    clock_ms: Callable[[], int]
+    names: Callable[[], Names] = lambda: NO_NAMES
+    known: KnownPatients = field(default_factory=NoKnownPatients)
+    systems: Sequence[str] = ()
+
+    async def asker(self, request: web.Request, interaction: str, resource_type: str) -> FhirRequester:
+        """Authenticate a request and check its scope.
+
+        Raises Refused `gateway.unauthorised`, `gateway.out_of_scope`.
+        """
+        asker = await authenticate_request(request, self.askers)
+        require_scope(asker, interaction, resource_type)
+        return asker

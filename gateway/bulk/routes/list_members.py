@@ -1,0 +1,114 @@
+"""Routes that show staff the hospital's patient lists and their members.
+
+    GET $lists                     the lists, without their members
+    GET Group/[id]/$members        the patients on a Group or a List
+
+Names come from the list's `display` values or from charts that the reader already has open. No chart is opened, so
+nothing is added to any access log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from consilium.gateway.bulk.routes.dependencies import RouteDependencies
+from consilium.gateway.bulk.routes.patient_lists import LIST_ID
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.bulk.wards.members import KINDS, named_members
+from consilium.gateway.charts.assembly import placeholder_patient
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.core.requester import FhirRequester
+from consilium.gateway.rest.addresses import ROOT, base_of, self_of
+from consilium.gateway.rest.bundles import searchset
+from consilium.gateway.rest.responses import fhir_response
+from consilium.ledger.errors import Refused
+
+_OPERATION: Final = "urn:consilium:operation:"
+MEMBERS: Final = ("member", "entry")
+ABOUT_A_PERSON: Final = ("name", "birthDate", "gender")
+
+SERVED: Final = DeclaredCapabilities(
+    operations={
+        "": {"lists": f"{_OPERATION}lists"},
+        **{one: {"members": f"{_OPERATION}members"} for one in KINDS},
+    }
+)
+
+
+def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteDef]:
+    """Return the `$lists` and `$members` routes. Register them before the generic read routes."""
+
+    async def every(request: web.Request) -> web.StreamResponse:
+        asker = await parts.asker(request, "r", KINDS[0])
+        _require_many(asker, KINDS[0])
+        found = await asyncio.to_thread(_without_members, lists)
+        base = base_of(request)
+        entries = [
+            {
+                "fullUrl": f"{base}/{one['resourceType']}/{one['id']}",
+                "resource": one,
+                "search": {"mode": "match"},
+            }
+            for one in found
+            if asker.scopes.may("r", one["resourceType"])
+        ]
+        return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
+
+    def of(kind: str) -> web.RouteDef:
+        async def people(request: web.Request) -> web.StreamResponse:
+            asker = await parts.asker(request, "r", kind)
+            _require_many(asker, kind)
+
+            def read() -> dict[bytes, str]:
+                listed = lists.read(kind, request.match_info["id"])
+                return named_members(listed, parts.known, parts.systems, parts.clock_ms())
+
+            found = await asyncio.to_thread(read)
+            opened = {
+                one.patient: one.find("Patient", one.patient.hex()) for one in parts.charts.opened(asker)
+            }
+            base = base_of(request)
+            entries = []
+            for patient, called in found.items():
+                known = opened.get(patient)
+                person = _person(patient, called, None if known is None else known.resource)
+                entries.append(
+                    {
+                        "fullUrl": f"{base}/Patient/{patient.hex()}",
+                        "resource": person,
+                        "search": {"mode": "match"},
+                    }
+                )
+            return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
+
+        return web.get(f"{ROOT}/{kind}/{LIST_ID}/$members", people)
+
+    return [web.get(f"{ROOT}/$lists", every), *map(of, KINDS)]
+
+
+def _require_many(asker: FhirRequester, kind: str) -> None:
+    if asker.patient is not None:
+        told = f"{kind}.r: the application was launched for one patient, so it cannot read patient lists"
+        raise Refused("gateway.out_of_scope", told)
+
+
+def _without_members(lists: PatientListStore) -> list[dict[str, Any]]:
+    found = []
+    for kind, identifier in lists.all():
+        try:
+            one = lists.read(kind, identifier)
+        except Refused:  # The list was deleted concurrently.
+            continue
+        found.append({name: value for name, value in one.items() if name not in MEMBERS})
+    return found
+
+
+def _person(patient: bytes, called: str, known: Mapping[str, Any] | None) -> dict[str, Any]:
+    person = dict(placeholder_patient(patient).resource)
+    if called:
+        person["name"] = [{"text": called}]
+    return person | {name: known[name] for name in ABOUT_A_PERSON if known is not None and name in known}

@@ -1,0 +1,75 @@
+"""Routes for operations on one patient: `Patient/[id]/$summary` and `DocumentReference/$docref`.
+
+Source: HL7 IPS 2.0.0, OperationDefinition summary; IPA 1.0, OperationDefinition docref.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from aiohttp import web
+
+from consilium.client.operations.charts.accounting_export import instant
+from consilium.gateway.bulk.docref import documents, has_summary, summary_reference
+from consilium.gateway.bulk.routes.dependencies import RouteDependencies
+from consilium.gateway.bulk.summary.document import PROFILES, summarize
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.rest.addresses import ID, ROOT, base_of, patient_of, self_of
+from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.parameters import read_parameters
+from consilium.gateway.rest.responses import fhir_response
+from consilium.ledger.errors import Refused
+
+SERVED: Final = DeclaredCapabilities(
+    operations={
+        "Patient": {"summary": "http://hl7.org/fhir/uv/ips/OperationDefinition/summary"},
+        "DocumentReference": {"docref": "http://hl7.org/fhir/uv/ipa/OperationDefinition/docref"},
+    }
+)
+_SUMMARY_PROFILES: Final = frozenset({f"{PROFILES}Bundle-uv-ips", f"{PROFILES}Bundle-uv-ips|2.0.0"})
+
+
+def routes(parts: RouteDependencies) -> list[web.RouteDef]:
+    """Return the `$summary` and `$docref` routes."""
+
+    async def summary(request: web.Request) -> web.StreamResponse:
+        asker = await parts.asker(request, "r", "Patient")
+        asked = await read_parameters(request, {"profile"})
+        if asked.one("profile") not in (None, *_SUMMARY_PROFILES):
+            raise Refused("gateway.bad_request", f"the only supported profile is {PROFILES}Bundle-uv-ips")
+        chart = await parts.charts.open(asker, patient_of(request.match_info["id"]))
+        made = await asyncio.to_thread(
+            summarize,
+            chart,
+            base=base_of(request),
+            made_ms=parts.clock_ms(),
+            names=parts.names(),
+            may_read=lambda kind: asker.scopes.may("r", kind),
+        )
+        return await fhir_response(request, made)
+
+    async def docref(request: web.Request) -> web.StreamResponse:
+        asker = await parts.asker(request, "r", "DocumentReference")
+        asked = await read_parameters(request, {"patient", "start", "end", "type", "on-demand", "profile"})
+        patient = (asked.one("patient") or "").removeprefix("Patient/")
+        if not patient:
+            raise Refused("gateway.bad_request", "`patient` is missing: give the id of a Patient")
+        types, on_demand, base = asked.listed("type"), asked.flag("on-demand"), base_of(request)
+        start, end = asked.time("start"), asked.time("end")
+        chart = await parts.charts.open(asker, patient_of(patient))
+        found = [] if on_demand else documents(chart, types, start, end)
+        entries: list[dict[str, Any]] = [bundle_entry(one, base) for one in found]
+        if has_summary(types, on_demand) and asker.scopes.may("r", "Patient"):
+            made = summary_reference(chart, base, instant(parts.clock_ms()))
+            entries.append({"resource": made, "search": {"mode": "match"}})
+        return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
+
+    return [
+        method(path, handler)
+        for path, handler in (
+            (f"{ROOT}/Patient/{ID}/$summary", summary),
+            (f"{ROOT}/DocumentReference/$docref", docref),
+        )
+        for method in (web.get, web.post)
+    ]

@@ -1,0 +1,114 @@
+"""Routes to read, update and delete patient lists, and for `Group/[id]/$everything`.
+
+Source: FHIR R4 http.html#update, operation-group-everything.html.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+from aiohttp import hdrs, web
+
+from consilium.gateway.bulk.routes.dependencies import RouteDependencies
+from consilium.gateway.bulk.wards.list_charts import entries_of
+from consilium.gateway.bulk.wards.list_store import PatientListStore
+from consilium.gateway.bulk.wards.members import KINDS, members, require_list
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.rest.addresses import ROOT, base_of, self_of
+from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.parameters import read_parameters
+from consilium.gateway.rest.responses import fhir_response, read_resource
+from consilium.ingest.validation.structure import check_resource
+from consilium.ledger.errors import Refused
+
+LIST_ID: Final = r"{id:(?![0-9a-f]{32}(?:/|$))[A-Za-z0-9.\-]{1,64}}"
+"""Matches any id except a record id, so that a List inside a chart is left to the chart routes."""
+
+SERVED: Final = DeclaredCapabilities(
+    interactions=dict.fromkeys(KINDS, ("read", "update", "delete")),
+    details={kind: {"updateCreate": True} for kind in KINDS},
+    operations={"Group": {"everything": "http://hl7.org/fhir/OperationDefinition/Group-everything"}},
+)
+
+
+async def patients_on(
+    parts: RouteDependencies, lists: PatientListStore, kind: str, identifier: str
+) -> list[bytes]:
+    """Return the patients on a list. Raises Refused `gateway.not_found`."""
+
+    def read() -> list[bytes]:
+        return members(lists.read(kind, identifier), parts.known, parts.systems, parts.clock_ms())
+
+    return await asyncio.to_thread(read)
+
+
+def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteDef]:
+    """Return the patient list routes. Register them before the generic read routes."""
+
+    def of(kind: str) -> list[web.RouteDef]:
+        async def read(request: web.Request) -> web.StreamResponse:
+            asker = await parts.asker(request, "r", kind)
+            if asker.patient is not None:
+                told = (
+                    f"{kind}.r: the application was launched for one patient, so it cannot read patient lists"
+                )
+                raise Refused("gateway.out_of_scope", told)
+            return await fhir_response(
+                request, await asyncio.to_thread(lists.read, kind, request.match_info["id"])
+            )
+
+        async def write(request: web.Request) -> web.StreamResponse:
+            await parts.asker(request, "u", kind)
+            identifier, resource = request.match_info["id"], await read_resource(request)
+            require_list(resource, kind)
+            await asyncio.to_thread(_require_valid, resource, identifier)
+            resource = {**resource, "id": identifier}
+            is_new = await asyncio.to_thread(lists.write, kind, identifier, resource)
+            headers: dict[str, str] = {hdrs.LOCATION: f"{base_of(request)}/{kind}/{identifier}"}
+            return await fhir_response(request, resource, status=201 if is_new else 200, headers=headers)
+
+        async def remove(request: web.Request) -> web.StreamResponse:
+            await parts.asker(request, "d", kind)
+            await asyncio.to_thread(lists.remove, kind, request.match_info["id"])
+            return web.Response(status=204)
+
+        async def everything(request: web.Request) -> web.StreamResponse:
+            asker = await parts.asker(request, "r", kind)
+            asked = await read_parameters(request, {"_type", "_since"})
+            types, since = frozenset(asked.listed("_type")), asked.time("_since")
+            since_ms = 0 if since is None else since.start_ms or 0
+            patients = await patients_on(parts, lists, kind, request.match_info["id"])
+            found = await entries_of(
+                parts.charts,
+                asker,
+                patients,
+                lambda one: (
+                    (not types or one.type in types)
+                    and one.recorded_ms >= since_ms
+                    and asker.scopes.may("r", one.type)
+                ),
+            )
+            entries = [bundle_entry(one, base_of(request)) for one in found]
+            return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
+
+        path = f"{ROOT}/{kind}/{LIST_ID}"
+        return [
+            web.get(path, read),
+            web.put(path, write),
+            web.delete(path, remove),
+            web.get(f"{path}/$everything", everything),
+            web.post(f"{path}/$everything", everything),
+        ]
+
+    return [route for kind in KINDS for route in of(kind)]
+
+
+def _require_valid(resource: Mapping[str, Any], identifier: str) -> None:
+    if resource.get("id", identifier) != identifier:
+        raise Refused("gateway.bad_request", "the id in the body differs from the id in the URL")
+    faults = check_resource(resource).faults
+    if faults:
+        path, reason = faults[0]
+        raise Refused("gateway.bad_request", f"{path}: {reason}, the first of {len(faults)} errors")

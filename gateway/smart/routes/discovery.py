@@ -1,0 +1,113 @@
+"""The SMART and OpenID Connect discovery documents.
+
+Source: SMART App Launch 2.2.0, conformance.html; OpenID Connect Discovery 1.0.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from aiohttp import web
+
+from consilium.gateway.core.capability import DeclaredCapabilities
+from consilium.gateway.rest.values import private_json_response
+from consilium.gateway.smart import scopes
+from consilium.gateway.smart.assertions import ALGORITHMS
+from consilium.gateway.smart.grants import ID_TOKEN_ALGORITHM, METHODS
+from consilium.gateway.smart.server import Server
+
+CAPABILITIES: Final = (
+    "launch-ehr",
+    "launch-standalone",
+    "authorize-post",
+    "client-public",
+    "client-confidential-asymmetric",
+    "sso-openid-connect",
+    "context-banner",
+    "context-ehr-patient",
+    "context-standalone-patient",
+    "permission-online",
+    "permission-patient",
+    "permission-user",
+    "permission-v2",
+)
+_FRESH: Final = {"Cache-Control": "no-cache"}
+
+
+def routes(server: Server) -> list[web.RouteDef]:
+    """Return the routes for the discovery documents and the JWKS, which are fixed at start-up."""
+    configuration = smart_configuration(server.place.issuer)
+    openid = {
+        **{name: value for name, value in configuration.items() if name != "capabilities"},
+        "subject_types_supported": ["public"],
+        "id_token_signing_alg_values_supported": [ID_TOKEN_ALGORITHM],
+    }
+    public = server.signing.as_dict(private=False)
+    keys = {"keys": [{**public, "use": "sig", "alg": ID_TOKEN_ALGORITHM}]}
+
+    def document(path: str, told: dict[str, Any]) -> web.RouteDef:
+        async def tell(request: web.Request) -> web.Response:
+            return private_json_response(told, headers=_FRESH)
+
+        return web.get(path, tell)
+
+    return [
+        document("/fhir/.well-known/smart-configuration", configuration),
+        document("/smart/.well-known/openid-configuration", openid),
+        document("/smart/keys", keys),
+    ]
+
+
+def smart_configuration(issuer: str) -> dict[str, Any]:
+    """Return the `.well-known/smart-configuration` document."""
+    return {
+        "issuer": issuer,
+        "jwks_uri": f"{issuer}/keys",
+        "authorization_endpoint": f"{issuer}/authorize",
+        "token_endpoint": f"{issuer}/token",
+        "introspection_endpoint": f"{issuer}/introspect",
+        "revocation_endpoint": f"{issuer}/revoke",
+        "token_endpoint_auth_methods_supported": list(METHODS),
+        "token_endpoint_auth_signing_alg_values_supported": list(ALGORITHMS),
+        "grant_types_supported": ["authorization_code", "refresh_token", "client_credentials"],
+        "response_types_supported": ["code"],
+        "code_challenge_methods_supported": ["S256"],
+        "scopes_supported": [
+            *scopes.PLAIN,
+            *(
+                f"{whose}/{name}.{letters}"
+                for whose in (scopes.PATIENT, scopes.USER, scopes.SYSTEM)
+                for name, letters in {scopes.ALL: scopes.RECORDS, **scopes.SERVED}.items()
+            ),
+            f"{scopes.PURPOSE}TREAT",
+        ],
+        "capabilities": list(CAPABILITIES),
+    }
+
+
+def served(issuer: str) -> DeclaredCapabilities:
+    """Return the CapabilityStatement's security section, in which older applications look for the OAuth URLs."""
+    addresses = {"authorize": "authorize", "token": "token", "introspect": "introspect", "revoke": "revoke"}
+    return DeclaredCapabilities(
+        security={
+            "cors": True,
+            "service": [
+                {
+                    "coding": [
+                        {
+                            "system": "http://terminology.hl7.org/CodeSystem/restful-security-service",
+                            "code": "SMART-on-FHIR",
+                        }
+                    ]
+                }
+            ],
+            "extension": [
+                {
+                    "url": "http://fhir-registry.smarthealthit.org/StructureDefinition/oauth-uris",
+                    "extension": [
+                        {"url": name, "valueUri": f"{issuer}/{path}"} for name, path in addresses.items()
+                    ],
+                }
+            ],
+        }
+    )

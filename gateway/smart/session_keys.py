@@ -1,0 +1,90 @@
+"""Manage the session keys that sign for logged-in practitioners, so that the ledger logs the person.
+
+A key is created at login (`session.begin`) and revoked after the person's last logout. Logins share a key, because
+the ledger allows only eight per practitioner. Keys are stored encrypted to the institution, so logins survive a
+restart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import defaultdict
+from typing import Final
+
+from consilium.client.crypto import boxes
+from consilium.client.operations.identity import sessions
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.people import identity
+from consilium.contracts.people.sessions import SESSION_MS_MAX
+from consilium.gateway.smart.store import Shift, Store
+from consilium.ledger.errors import Refused
+
+SHIFT_MS: Final = SESSION_MS_MAX - 5 * 60 * 1_000
+"""The key lifetime. It is below the ledger's limit because block time may lag the local clock."""
+LOGIN_MS_MIN: Final = 4 * 60 * 60 * 1_000
+"""The minimum remaining lifetime of the key that a new login receives."""
+
+
+class SessionKeyManager:
+    """Creates, caches and revokes practitioners' session keys, using the institution's session."""
+
+    def __init__(self, institution: Session, store: Store) -> None:
+        self._institution = institution
+        self._store = store
+        self._open: dict[bytes, tuple[int, Session]] = {}
+        """Each practitioner's open session and its expiry."""
+        self._turns: dict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    async def begin(self, practitioner: bytes, lasting_ms: int = LOGIN_MS_MIN) -> Shift:
+        """Return a session key that is valid for at least `lasting_ms`, creating one if needed.
+
+        Raises as `sessions.begin`.
+        """
+        async with self._turns[practitioner]:
+            now_ms = self._institution.clock_ms
+            for shift in await asyncio.to_thread(self._store.shifts, practitioner):
+                if shift.until_ms >= now_ms + lasting_ms and await self._is_valid(shift):
+                    return shift
+            self._open.pop(practitioner, None)
+            wallet = Wallet.create("shift", "practitioner")
+            until_ms = min(now_ms, await self._institution.tip_ms()) + SHIFT_MS
+            await sessions.begin(self._institution, practitioner, wallet, until_ms)
+            sealed = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
+            shift = Shift(wallet.signing.public, practitioner, sealed, until_ms)
+            await asyncio.to_thread(self._store.put_shift, shift)
+            return shift
+
+    async def _is_valid(self, shift: Shift) -> bool:
+        """Return whether a key is still valid on the ledger. `consilium sessions end` may have revoked it."""
+        entry = await self._institution.state(identity.KEYS, shift.key)
+        return entry is not None and entry.revoked_ms is None
+
+    async def session(self, practitioner: bytes) -> Session:
+        """Return a session that signs as the practitioner. Raises as `begin`."""
+        known = self._open.get(practitioner)
+        if known is None or known[0] <= self._institution.clock_ms:
+            shift = await self.begin(practitioner, lasting_ms=1)
+            root = boxes.open_sealed(self._institution.wallet.encryption, shift.sealed)
+            session = Session(
+                self._institution.rpc,
+                self._institution.genesis,
+                Wallet.of_root(root, "shift", "practitioner"),
+                clock_ms=lambda: self._institution.clock_ms,
+                sender=practitioner,
+            )
+            known = self._open[practitioner] = (shift.until_ms, session)
+        return known[1]
+
+    async def end(self, practitioner: bytes) -> None:
+        """Revoke a practitioner's session keys, unless they still have an active login."""
+        async with self._turns[practitioner]:
+            if self._store.grants_of(practitioner):
+                return
+            self._open.pop(practitioner, None)
+            for shift in await asyncio.to_thread(self._store.shifts, practitioner):
+                await asyncio.to_thread(self._store.forget_shift, shift.key)
+                # The private key is already deleted, so a failed revocation is harmless: the key will expire.
+                with contextlib.suppress(Refused):
+                    await sessions.end(self._institution, practitioner, shift.key)

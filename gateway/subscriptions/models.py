@@ -1,0 +1,43 @@
+"""The stored data types for subscriptions and their events."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+from consilium.gateway.core.subscribers import Subscriber
+from consilium.gateway.subscriptions.requests import Asked
+
+REQUESTED, ACTIVE, ERROR, OFF = "requested", "active", "error", "off"
+
+
+class Subscription(msgspec.Struct, frozen=True):
+    """A stored subscription. `since` is the event cursor at its creation, and `told` counts its numbered events."""
+
+    id: str
+    who: Subscriber
+    asked: Asked
+    status: str
+    error: str
+    since: str
+    told: int = 0
+
+
+class QueuedEvent(NamedTuple):
+    """A queued event whose visibility to the subscriber has not been checked yet."""
+
+    place: int
+    patient: bytes
+    about: bytes
+    time_ms: int
+
+
+class NumberedEvent(NamedTuple):
+    """A numbered event. `focus` is a reference such as `Observation/…`, and `about` is its id on the ledger."""
+
+    number: int
+    patient: bytes
+    about: bytes
+    focus: str
+    time_ms: int

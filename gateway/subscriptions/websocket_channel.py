@@ -1,0 +1,140 @@
+"""The WebSocket channel, for applications that cannot receive webhooks, such as browser apps.
+
+A client obtains a single-use binding token and sends it over the WebSocket. Notifications stay queued while there
+is no connection. They are not acknowledged, so the client must detect losses from the event numbers.
+
+Source: Subscriptions R5 Backport 1.1.0, channels.html#websockets; RFC 6455.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from aiohttp import WSCloseCode, WSMsgType, web
+from aiohttp.abc import AbstractStreamWriter
+
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
+
+BIND: Final = "bind-with-token"
+WORD_BYTES: Final = 32
+WORD_S: Final = 60.0
+WORDS_MAX: Final = 10_000
+LINES_MAX: Final = 1_000
+LINE_S: Final = 3_600.0
+"""The maximum lifetime of a connection. The client must then reconnect."""
+SILENT_S: Final = 10.0
+"""The time allowed for sending a binding token on a new connection."""
+PING_S: Final = 30.0
+SENT_S: Final = 30.0
+MESSAGE_BYTES_MAX: Final = 4_096
+
+
+class Line(web.WebSocketResponse):
+    """A WebSocket response that runs its handler during `prepare`."""
+
+    def __init__(self, talk: Callable[[Line], Awaitable[None]]) -> None:
+        super().__init__(heartbeat=PING_S, max_msg_size=MESSAGE_BYTES_MAX)
+        self._talk = talk
+
+    def written_s(self, at_least_s: float) -> float:
+        """Return the write timeout in seconds, which covers the connection's lifetime."""
+        return at_least_s + LINE_S
+
+    async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter:
+        """Complete the handshake, then run the handler until the connection ends."""
+        is_open = self.prepared
+        writer = await super().prepare(request)
+        if not is_open:
+            await self._talk(self)
+        return writer
+
+
+class WebSocketChannel:
+    """Manages WebSocket connections.
+
+    `greeting` builds the handshake notification, and `bound` is called after binding.
+    """
+
+    def __init__(self, greeting: Callable[[str], Awaitable[bytes]], bound: Callable[[str], None]) -> None:
+        self._greeting = greeting
+        self._bound = bound
+        self._words: dict[str, tuple[float, Sequence[str]]] = {}
+        """Maps each binding token to its expiry and subscriptions."""
+        self._open: dict[str, Line] = {}
+        self._lines: set[Line] = set()
+
+    def word(self, subscriptions: Sequence[str]) -> str:
+        """Issue a single-use binding token for these subscriptions."""
+        now_s = monotonic_s()
+        self._words = {word: known for word, known in self._words.items() if known[0] > now_s}
+        if len(self._words) >= WORDS_MAX:
+            raise Refused(
+                "gateway.subscriptions_full", f"at most {WORDS_MAX} binding tokens can be outstanding"
+            )
+        word = secrets.token_urlsafe(WORD_BYTES)
+        self._words[word] = (now_s + WORD_S, tuple(subscriptions))
+        return word
+
+    def has(self, subscription: str) -> bool:
+        """Return whether a subscription has a connection."""
+        return subscription in self._open
+
+    async def post(self, subscription: str, body: bytes) -> str:
+        """Send a notification. Return an empty string on success, or else the reason for the failure."""
+        line = self._open.get(subscription)
+        try:
+            async with asyncio.timeout(SENT_S):
+                if line is not None:
+                    await line.send_str(body.decode())
+                    return ""
+        except (ConnectionError, TimeoutError):
+            if self._open.get(subscription) is line:
+                del self._open[subscription]
+        return "No WebSocket is connected."
+
+    async def open(self, request: web.Request) -> web.StreamResponse:
+        """Accept a WebSocket request. Raises Refused `gateway.subscriptions_full`."""
+        if len(self._lines) >= LINES_MAX:
+            raise Refused("gateway.subscriptions_full", f"at most {LINES_MAX} WebSockets can be open")
+        return Line(self._talk)
+
+    async def close(self) -> None:
+        """Close all connections."""
+        await asyncio.gather(*(line.close(code=WSCloseCode.GOING_AWAY) for line in self._lines))
+
+    async def _talk(self, line: Line) -> None:
+        mine: set[str] = set()
+        self._lines.add(line)
+        try:
+            async with asyncio.timeout(LINE_S):
+                while True:
+                    said = await line.receive(None if mine else SILENT_S)
+                    if said.type is not WSMsgType.TEXT:
+                        break
+                    if not (wanted := self._take(said.data)):
+                        break
+                    for one in wanted:
+                        self._open[one] = line
+                        mine.add(one)
+                        await line.send_str((await self._greeting(one)).decode())
+                        self._bound(one)
+        except (ConnectionError, TimeoutError):
+            pass
+        finally:
+            self._lines.discard(line)
+            for one in mine:
+                if self._open.get(one) is line:
+                    del self._open[one]
+            with contextlib.suppress(ConnectionError):
+                await line.close()
+
+    def _take(self, said: str) -> Sequence[str]:
+        """Consume a `bind-with-token` command and return its subscriptions, or none if it is invalid."""
+        command, _, word = said.partition(":")
+        until_s, wanted = self._words.pop(word.strip(), (0.0, ()))
+        return wanted if command.strip() == BIND and until_s > monotonic_s() else ()

@@ -1,0 +1,49 @@
+"""A guard that prevents closing a resource while another thread is using it.
+
+Closing LevelDB frees its memory even during a read, which would crash the process. Every call therefore enters the
+guard, and closing waits until all calls have left.
+"""
+
+from __future__ import annotations
+
+import threading
+
+
+class CloseGuard:
+    """A context manager to enter for each call. Once `closed` is set, entering fails."""
+
+    __slots__ = ("_inside", "_left", "closed")
+
+    def __init__(self) -> None:
+        self._left = threading.Condition(threading.Lock())
+        self._inside: list[None] = []
+        """One entry per active call.
+
+        List operations are atomic, and a lock would cost more than reading a row. A caller registers before
+        checking `closed`, so it either sees the flag or is waited for.
+        """
+        self.closed = False
+
+    def __enter__(self) -> None:
+        """Enter the guard. Raises GateClosed if it is closed."""
+        self._inside.append(None)
+        if self.closed:
+            self.__exit__()
+            raise GuardClosed
+
+    def __exit__(self, *exception: object) -> None:
+        self._inside.pop()
+        if self.closed:
+            with self._left:
+                self._left.notify_all()
+
+    def close(self) -> None:
+        """Reject new calls and wait for active ones. Calling this from inside the guard deadlocks."""
+        with self._left:
+            self.closed = True
+            while self._inside:
+                self._left.wait()
+
+
+class GuardClosed(Exception):
+    """The guarded resource is already closed."""

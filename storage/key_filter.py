@@ -1,0 +1,87 @@
+"""An in-memory Bloom filter of state keys, so that looking up a new key needs no disk read.
+
+Most absent keys are new random ids, and they are the most expensive lookups, because LevelDB searches every level.
+The filter sets four bits per key. Every stored key must be added before a reader can expect it.
+
+Source: B. H. Bloom, *Space/time trade-offs in hash coding with allowable errors*, 1970. A key's bits share one
+word, so a check is one memory access.
+"""
+
+from __future__ import annotations
+
+import struct
+from array import array
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+FILTER_BYTES_MIN: Final = 256 * 1024
+FILTER_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Beyond this size, the filter saturates. False positives increase, but there are no false negatives."""
+WORD_BYTES: Final = 8
+"""The filter doubles to keep one word per key.
+
+Both halves keep all bits, so after eight doublings the false positive rate is one in a hundred.
+"""
+EVERYTHING: Final = b"\xff" * 33
+"""Above every hash of a key."""
+
+_LOW: Final = tuple(1 << (byte & 15) | 1 << 16 + (byte >> 4) for byte in range(256))
+_HIGH: Final = tuple(bits << 32 for bits in _LOW)
+"""Two bytes of a key's hash select one bit in each quarter of its word."""
+_PLACE: Final = struct.Struct(">26xBBI")
+"""The end of the hash selects the bits and word, because its start is constant within a range of the store."""
+
+
+class KeyFilter:
+    """A Bloom filter of 32-byte key hashes, for one writer thread and any number of readers.
+
+    `upto` marks how far the pre-existing keys have been loaded. Beyond it, any key may be present.
+    """
+
+    __slots__ = ("_count", "_mask", "_table", "_words_max", "upto")
+
+    def __init__(self, bytes_min: int = FILTER_BYTES_MIN, bytes_max: int = FILTER_BYTES_MAX) -> None:
+        """Both sizes must be powers of two and at least one word."""
+        self._words_max = bytes_max // WORD_BYTES
+        self._table = array("Q", bytes(bytes_min))
+        self._mask = len(self._table) - 1
+        self._count = 0
+        self.upto = b""
+
+    def lacks(self, path: bytes) -> bool:
+        """Whether the state certainly has no such key."""
+        if path >= self.upto:  # Check this first, because the writer adds keys before it advances `upto`.
+            return False
+        low, high, number = _PLACE.unpack(path)
+        # Read the mask before the table. If another thread doubles it in between, the first half is still valid.
+        bits, word = _LOW[low] | _HIGH[high], number & self._mask
+        is_absent: bool = self._table[word] & bits != bits
+        return is_absent
+
+    def may_have(self, paths: Sequence[bytes]) -> list[int]:
+        """Return the indexes of the hashes that may be present. Call this only from the writer thread."""
+        table, mask, upto = self._table, self._mask, self.upto
+        return [
+            at
+            for at, (low, high, number) in enumerate(_places(paths))
+            if table[number & mask] & (bits := _LOW[low] | _HIGH[high]) == bits or paths[at] >= upto
+        ]
+
+    def note(self, paths: Sequence[bytes]) -> None:
+        """Add key hashes to the filter."""
+        self._count += len(paths)
+        self.make_room(self._count)
+        table, mask = self._table, self._mask
+        for low, high, number in _places(paths):
+            table[number & mask] |= _LOW[low] | _HIGH[high]
+
+    def make_room(self, keys: int) -> None:
+        """Grow the filter for this many keys. Growing early duplicates fewer bits."""
+        while len(self._table) < min(keys, self._words_max):
+            # Both halves keep all bits, so a key is found whatever its new index bit is.
+            self._table = self._table + self._table
+            self._mask = len(self._table) - 1
+
+
+def _places(paths: Sequence[bytes]) -> Iterator[tuple[int, int, int]]:
+    return _PLACE.iter_unpack(b"".join(paths))

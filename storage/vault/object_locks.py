@@ -1,0 +1,56 @@
+"""Mutual exclusion between uploading and deleting the same object.
+
+An object store may reorder concurrent requests, so a cleanup must not overlap a new upload of the same envelope,
+nor an upload an erasure.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from consilium.ledger.errors import Refused
+
+DELETION_WAIT_S: Final = 60.0
+
+
+class ObjectLocks:
+    """Thread-safe tracking of the objects being uploaded and deleted."""
+
+    def __init__(self) -> None:
+        self._put: Counter[bytes] = Counter()
+        self._deleted: set[bytes] = set()
+        self._changed = threading.Condition()
+
+    @contextmanager
+    def putting(self, digests: Iterable[bytes]) -> Iterator[None]:
+        """Mark objects as being uploaded, by any number of callers.
+
+        Waits for deletions; raises Refused `vault.unavailable` on timeout.
+        """
+        digests = set(digests)
+        with self._changed:
+            if not self._changed.wait_for(lambda: self._deleted.isdisjoint(digests), DELETION_WAIT_S):
+                raise Refused("vault.unavailable", "the object store is still deleting an earlier copy")
+            self._put.update(digests)
+        try:
+            yield
+        finally:
+            with self._changed:
+                self._put -= Counter(digests)
+
+    @contextmanager
+    def deleting(self, digests: Iterable[bytes]) -> Iterator[set[bytes]]:
+        """Mark objects as being deleted, and yield those that are not in use. The others are left for later."""
+        with self._changed:
+            free = {digest for digest in digests if digest not in self._put and digest not in self._deleted}
+            self._deleted |= free
+        try:
+            yield free
+        finally:
+            with self._changed:
+                self._deleted -= free
+                self._changed.notify_all()

@@ -1,0 +1,62 @@
+"""The folder of the demonstration: only its own is taken away, and by one at a time."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from consilium.cli.demo import demo_folder
+from consilium.ledger.errors import Refused
+from consilium.testkit.cluster.folder import create_cluster
+
+
+def code_of(call: object, *arguments: object) -> str:
+    with pytest.raises(Refused) as refused:
+        call(*arguments)
+    return refused.value.code
+
+
+@pytest.mark.integration
+def test_a_folder_of_somebody_else_is_left_alone(tmp_path: Path) -> None:
+    create_cluster(tmp_path / "cluster", 1, network="a real one")
+    (tmp_path / "letters").mkdir()
+    (tmp_path / "letters" / "a").write_text("mine")
+    for folder in (tmp_path / "cluster", tmp_path / "letters"):
+        assert not demo_folder.is_demo(folder)
+        assert code_of(demo_folder.require_free, folder) == "demo.folder_taken"
+        assert code_of(demo_folder.remove_network, folder) == "demo.folder_taken"
+        assert any(folder.iterdir())
+
+
+@pytest.mark.integration
+def test_its_own_folder_goes(tmp_path: Path) -> None:
+    create_cluster(tmp_path / "demo", 2, network=demo_folder.NETWORK)
+    assert demo_folder.is_demo(tmp_path / "demo")
+    assert demo_folder.remove_network(tmp_path / "demo") == 0
+    assert demo_folder.remove_network(tmp_path / "demo") == 0
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_two_at_once(tmp_path: Path) -> None:
+    with demo_folder.alone(tmp_path / "demo"):
+        assert code_of(demo_folder.alone(tmp_path / "demo").__enter__) == "demo.busy"
+    with demo_folder.alone(tmp_path / "demo"):
+        pass
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_where_nothing_can_be_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "file").write_text("")
+    for folder in (tmp_path / "file" / "demo", tmp_path / "missing" / "demo"):
+        assert code_of(demo_folder.alone(folder).__enter__) == "demo.unwritable"
+    monkeypatch.setattr(
+        "os.access", lambda path, mode: False
+    )  # a test may run as root, who may write everywhere
+    assert code_of(demo_folder.require_free, tmp_path / "demo") == "demo.unwritable"
+
+
+def test_a_folder_is_shown_as_people_type_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert demo_folder.shown(demo_folder.default_demo_folder()) == "~/consilium-demo"
+    assert demo_folder.shown(Path("/elsewhere/demo")) == "/elsewhere/demo"

@@ -1,0 +1,22 @@
+"""Words stand for something until their time is over, and there are never too many."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.gateway.smart.expiring_map import ExpiringMap
+from consilium.ledger.errors import Refused
+
+
+def test_a_word_ends_when_it_was_used_or_is_over() -> None:
+    now = [0]
+    words = ExpiringMap[str]("codes", 2, lambda: now[0])
+    words.add("a", "Ada", 10)
+    words.add("b", "Ben", 20)
+    with pytest.raises(Refused, match="at most 2 codes"):
+        words.add("c", "Cy", 20)
+    now[0] = 10
+    assert [words.find(one) for one in "abc"] == [None, "Ben", None]
+    words.add("c", "Cy", 20)
+    words.forget("c")
+    assert words.find("c") is None

@@ -1,0 +1,64 @@
+"""Who subscribed stands as long as they are logged in through the same application, and a service while it is known."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from consilium.gateway.core.subscribers import Subscriber
+from consilium.gateway.smart.clients import Client, Clients
+from consilium.gateway.smart.store import ACCESS, Grant, Store
+from consilium.gateway.smart.subscriber_access import Standing
+from consilium.ledger.errors import Refused
+
+LEE, ADA = b"L" * 16, b"A" * 16
+KEYS = {"keys": [{"kty": "EC", "crv": "P-384", "x": "x", "y": "y"}]}
+
+
+class FakeShifts:
+    """Sessions of practitioners, until the ledger refuses them."""
+
+    refusal: Refused | None = None
+
+    async def session(self, practitioner: bytes) -> SimpleNamespace:
+        if self.refusal:
+            raise self.refusal
+        return SimpleNamespace(identity=practitioner)
+
+
+async def test_a_person_stands_while_logged_in(tmp_path: Path) -> None:
+    clients, store, shifts = Clients(tmp_path), Store(tmp_path, lambda: 0), FakeShifts()
+    clients.add(Client("app", "App", redirects=("https://app.example/back",)))
+    standing = Standing(clients, store, shifts)  # type: ignore[arg-type]
+    grant = Grant(b"grant", "app", LEE, "patient/Observation.rs", ADA, 1_000, subject="lee")
+    store.add_tokens(grant, {ACCESS: ("token", grant.scope, 1_000)}, None)
+    who = Subscriber(LEE, standing.client_of("token"), ADA, "TREAT")
+    found = await standing.again(who)
+    assert found is not None
+    assert (found.session.identity, found.patient, found.automated) == (LEE, ADA, True)
+    assert found.scopes.may("r", "Observation")
+    assert not found.scopes.may("r", "Condition")
+    assert not standing.stands(Subscriber(LEE, "app", None))
+    assert not standing.stands(Subscriber(ADA, "app", ADA))
+
+    shifts.refusal = Refused("identity.suspended")
+    assert await standing.again(who) is None
+    shifts.refusal = Refused("rpc.unreachable")
+    with pytest.raises(Refused, match="unreachable"):
+        await standing.again(who)
+
+    store.end(grant)
+    assert not standing.stands(who)
+
+
+async def test_a_service_stands_while_it_is_registered(tmp_path: Path) -> None:
+    clients, store = Clients(tmp_path), Store(tmp_path, lambda: 0)
+    clients.add(Client("night", "Night", scope="system/*.rs", jwks=KEYS, answers=LEE.hex()))
+    standing = Standing(clients, store, FakeShifts())  # type: ignore[arg-type]
+    who = Subscriber(LEE, "night")
+    assert await standing.again(who)
+    assert not standing.stands(Subscriber(ADA, "night"))
+    clients.remove("night")
+    assert await standing.again(who) is None

@@ -1,0 +1,52 @@
+"""A node that was removed, or never accepted, knows it from its own chain."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from consilium.contracts.network.ballot import AddValidator, RemoveValidator
+from consilium.node.consensus.validator_status import Standing
+from consilium.testkit import contracts as w
+from tests.unit.contracts.network.test_governance import NEW_NODE, A, B, C, Council, D
+
+
+def of(council: Council, key: bytes, *, validates: bool = True) -> Standing:
+    tip = SimpleNamespace(time_ms=council.time_ms)
+    context = SimpleNamespace(validators=council.validators)
+    executor: Any = SimpleNamespace(store=SimpleNamespace(state=council.state, tip=tip), context=context)
+    found = Standing(key, executor, validates=validates)
+    found.look()
+    return found
+
+
+def test_a_removed_node_says_so() -> None:
+    council = Council()
+    key = council.node(D).key.public
+    assert of(council, key).told == ""
+    assert council.decide("out", RemoveValidator(key), A, B, C).outcome == "accepted"
+    found = of(council, key)
+    assert found.is_removed
+    assert f"removed this node from the validators at height {council.height + 2}" in found.told
+
+
+def test_one_that_nobody_accepted_says_so() -> None:
+    council = Council()
+    found = of(council, NEW_NODE.key.public)
+    assert "not a validator yet" in found.told
+    assert not found.is_removed
+    assert of(council, NEW_NODE.key.public, validates=False).told == ""
+
+
+def test_a_key_that_was_replaced_and_let_in_again_stands() -> None:
+    """As after a restore from an old backup, where the newer key is lost."""
+    council = Council()
+    old = council.node(D)
+    council.ok(D, w.replacing(council, D, old, NEW_NODE))
+    assert of(council, old.key.public).told == ""
+    council.decide("out", RemoveValidator(NEW_NODE.key.public), A, B, C)
+    assert of(council, old.key.public).is_removed
+    council.decide("in", AddValidator(old.key.public, D.id), A, B)
+    council.ok(D, w.ready(council, old, D, council.height - 1))
+    assert old.key.public in council.validators
+    assert of(council, old.key.public).told == ""
