@@ -210,7 +210,7 @@ AREAS: Final = {
         ),
         "mllp.unusable": CatalogueEntry(
             "The MLLP listener's message database cannot be read or written.",
-            "Check the disk and the permissions of `gateway/messages.sqlite` in the node's data folder.",
+            "Check the disk and the permissions of `data/gateway/messages.sqlite` in the node's folder.",
         ),
     },
     "Searching a FHIR endpoint": {

@@ -315,7 +315,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "contract.fault": _entry(
             "The operation triggered a bug in the contract. It failed identically on every node and changed "
             "nothing.",
-            "Report the operation to the project.",
+            "Report the operation to the author of the application, or of Consilium.",
         ),
         "contract.founding_only": _entry(
             "The operation is only valid in the genesis document, or is not valid there.",

@@ -29,6 +29,11 @@ OUTSIDE_DOCS: Final = (
     "tests/scenarios/README.md",
     "web/portal/README.md",
 )
+CONTRACT_API: Final = (
+    "consilium.contracts.kernel.operation",
+    "consilium.contracts.kernel.fields",
+    "consilium.ledger.execution.OperationContext",
+)
 LINK: Final = re.compile(r"(?s:```.*?```)|(!?\[[^\]]*\])\(([^)\s#:]+)(#[^)\s]*)?\)")
 
 
@@ -75,11 +80,12 @@ def _outside_pages() -> dict[str, str]:
 
 
 def _sdk_pages() -> Iterator[tuple[str, str]]:
-    """Yield the path and text of one page for each SDK module and core class. mkdocstrings fills them in."""
+    """Yield the path and text of one page for each SDK module, core class and the contract API."""
     for name in (*sdk.SUBJECTS, *plugins.names()):
         yield f"api/{name}.md", f"# sdk.{name}\n\n::: {getattr(sdk, name).__name__}\n"
     for item in (sdk.connect, sdk.Session, sdk.RpcClient, sdk.Wallet, sdk.EventCursor, sdk.Refused):
         yield f"api/_{item.__name__}.md", f"# sdk.{item.__name__}\n\n::: {item.__module__}.{item.__name__}\n"
+    yield "api/_contracts.md", "# Writing contracts\n\n" + "\n\n".join(f"::: {name}" for name in CONTRACT_API)
 
 
 def _expand(entries: Any, pages: list[str]) -> list[Any]:

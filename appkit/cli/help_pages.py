@@ -48,7 +48,7 @@ def page(command: Any, context: Any, sections: Sections | None = None) -> str:
             title: [*lines.items()] for title, lines in (sections or {OTHERS: _summaries(command)}).items()
         }
     taken = {
-        "Needed": [_row(one) for one in parameters if one.required],
+        "Required": [_row(one) for one in parameters if one.required],
         "Options": [_row(one) for one in parameters if not one.required],
     }
     parts = [usage(command, context), _prose(command.help or "", width)]

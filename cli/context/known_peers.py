@@ -36,7 +36,7 @@ def of_folder(config: Config) -> tuple[list[KnownName], bool]:
     with suppress(Refused):  # the descriptor file is optional
         own = ceremony.read_card(config.folder / CARD_FILE)
         known.append(KnownName(own.institution, own.name, "its own node"))
-    voucher = f"{sanitise_name(config.node.name)}, which was given its card"
+    voucher = f"{sanitise_name(config.node.name)}, which has this name on file"
     peers = {bytes(one.key): one.name for one in config.p2p.peers}
     known += [KnownName(owners[key], name, voucher) for key, name in peers.items() if key in owners]
     return known, peers.keys() <= owners.keys()

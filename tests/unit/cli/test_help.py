@@ -116,7 +116,7 @@ def test_help_fits_80_columns_and_is_wrapped_once(name: str, monkeypatch: pytest
     lines = CliRunner().invoke(app, [*name.split(), "--help"]).stdout.splitlines()
     assert [line for line in lines if len(line) > 80 and " " in line.strip()] == []
     for line, following in pairwise(lines):  # a line ends where the next word has no room
-        if line and following and line[0] != " " != following[0] and line not in ("Needed", "Options"):
+        if line and following and line[0] != " " != following[0] and line not in ("Required", "Options"):
             assert len(line) + 1 + len(following.split()[0]) > 80, line
 
 

@@ -68,7 +68,7 @@ def test_a_folder_knows_whose_cards_it_was_given(tmp_path: Path) -> None:
     known = target("demo/node-0").acquaintances()
     assert [(one.name, one.voucher) for one in known] == [
         ("node-0", "its own node"),
-        ("node-1", "node-0, which was given its card"),
+        ("node-1", "node-0, which has this name on file"),
     ]
     assert {len(one.id) for one in known} == {16}
 
