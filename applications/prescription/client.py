@@ -176,7 +176,9 @@ async def cancel(session: Session, slip: View | SlipStatus, *, as_patient: bool 
 
 
 async def allow(session: Session, slip: Slip | SlipStatus, pharmacy: bytes, not_after_ms: int) -> Permit:
-    """Sign a permit with the slip that lets one pharmacy claim the prescription. Any later operation invalidates it.
+    """Use the slip's key to sign a permit that lets one pharmacy claim the prescription.
+
+    Any later operation on the prescription invalidates the permit.
 
     Nothing is sent, and the wallet does not need to be enrolled. The expiry is rounded up to the end of the day
     (UTC), because an exact time on the chain would link permits that were signed together.

@@ -36,7 +36,7 @@ BAD_PERMIT: Final = Refusal(
 )
 BAD_PRODUCT_NUMBER: Final = Refusal(
     "prescription.bad_product_number",
-    "The product number has the wrong length.",
+    "The product number has the wrong length, or contains characters other than digits.",
     "Check it against the pack, or copy it from the product catalogue.",
 )
 BAD_RULES: Final = Refusal(

@@ -726,7 +726,7 @@ def _end(body: End, context: OperationContext) -> None:
         _finish(body.visit, visit, "missed", context)
         return
     if visit.patient_ms is None or visit.clinician_ms is None:
-        raise NOT_JOINED(f"{'the patient' if visit.patient_ms is None else 'the clinician'} has not")
+        raise NOT_JOINED(f"{'the patient' if visit.patient_ms is None else 'the clinician'} has not joined")
     _keep(body.visit, msgspec.structs.replace(visit, state="ended", said_ms=context.time_ms), context)
 
 
@@ -735,7 +735,7 @@ def _require_missed(visit: Visit, context: OperationContext) -> None:
     if visit.patient_ms is not None:
         raise CLOSED("the patient has joined")
     if visit.clinician_ms is None:
-        raise NOT_JOINED("the clinician has not")
+        raise NOT_JOINED("the clinician has not joined")
     waited_ms = max(visit.from_ms, visit.clinician_ms) + WAIT_MS
     if waited_ms > min(context.time_ms, visit.until_ms):
         raise NOBODY_WAITED(f"the ten minutes end at {waited_ms} ms")

@@ -442,9 +442,9 @@ async def supply(
     *,
     slips: Slips = None,
 ) -> Answer:
-    """Record an emergency supply that your pharmacy made while it was offline. It is always accepted.
+    """Record an emergency supply that your pharmacy made while it was offline.
 
-    Any excess over the remaining quantity is recorded and shown.
+    The supply is accepted even if it exceeds the remaining quantity. The excess is recorded and shown.
     """
     here = counter(session, chosen, report, slips)
     return await here.give(slip, lambda found, keep: given.by(client.supply, here, found, keep, at_ms=at))

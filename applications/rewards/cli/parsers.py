@@ -116,7 +116,7 @@ def programme_name(text: str) -> str:
     name = " ".join(text.split())
     if not name or cleaned(name) != name:
         raise Refused(
-            "cli.bad_value", f"{text[:100]!r} cannot be a name: {contract.NAME_CHARS_MAX} letters at most"
+            "cli.bad_value", f"{text[:100]!r} cannot be a name: {contract.NAME_CHARS_MAX} characters at most"
         )
     return name
 

@@ -335,8 +335,10 @@ EXPIRED: Final = Refusal(
 )
 MADE_ALREADY: Final = Refusal(
     "supply.made_already",
-    "The lot already has more packs than the sender expected, or it belongs to another manufacturer.",
-    "Check the lot: an earlier attempt may already have commissioned these packs.",
+    "The lot's size differs from what the sender expected, the lot would exceed the size limit, or it belongs "
+    "to another manufacturer.",
+    "Check the lot: an earlier attempt may already have commissioned these packs. If the lot is full, "
+    "use a new lot.",
 )
 NOT_ACCREDITED: Final = Refusal(
     "supply.not_accredited",

@@ -108,7 +108,7 @@ TOO_MANY_HOLDERS: Final = Refusal(
 )
 UNKNOWN_PACK: Final = Refusal(
     "supply.unknown_pack",
-    "The lot has no such pack, or a pack is listed twice.",
+    "The lot has no such pack, or the packs are listed twice or out of order.",
     "Check the pack's code against the packing list.",
 )
 

@@ -65,7 +65,9 @@ def is_counted_until_sold(file: sqlite3.Connection, lot: bytes) -> bool:
 
 
 def singled_out(file: sqlite3.Connection, pack: Pack, states: Sequence[State], *, alone: bool) -> Pack:
-    """Take an identified pack out of its lot's quantity in one of `states`. With `alone`, it may be inside a case.
+    """Start to track a pack by serial number, and subtract it from the stock that is tracked only by quantity.
+
+    The pack comes from a quantity of its lot in one of `states`. If `alone` is true, that quantity may be in a case.
 
     Raises Refused `supply.more_than_there`, `supply.inside_another`, or the error for the pack's own state.
     """

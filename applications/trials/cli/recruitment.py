@@ -159,7 +159,7 @@ async def answer(
     if bool(said) == no:
         raise Refused("cli.bad_value", "give either your contact details (--reach 'Petra, 020 …') or --no")
     if len(said) > REACH_CHARS_MAX:
-        raise Refused("cli.bad_value", f"--reach has {len(said)} letters; at most {REACH_CHARS_MAX}")
+        raise Refused("cli.bad_value", f"--reach has {len(said)} characters; the limit is {REACH_CHARS_MAX}")
     invited = await recruiting.invitation_to(session, trial)
     done = await client.answer(session, invited, said or None, site)
     if no:

@@ -118,7 +118,7 @@ APPROVED_ALREADY: Final = Refusal(
 FORM_OVER: Final = Refusal(
     "trials.form_over",
     "This version of the consent form has been replaced by a newer one.",
-    "Sign the version that the message names.",
+    "Sign the version that the message names. A sponsor can put only a newer version into force.",
 )
 NOT_APPROVED: Final = Refusal(
     "trials.not_approved",

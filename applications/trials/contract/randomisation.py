@@ -211,7 +211,7 @@ def commit(body: Commit, context: OperationContext) -> None:
 def draw(body: Draw, context: OperationContext) -> None:
     """Execute `trials.draw`, whose rules are described at `Draw`."""
     owner, drawing = _sponsor_and_drawing(body.trial, context)
-    require_sender(context, drawing.keeper, "keeper")
+    require_sender(context, drawing.keeper, "unblinded statistician")
     course = progress_of(context.state, body.trial)
     if course.root is not None:
         raise TAKEN("the allocation list is already committed")
@@ -255,7 +255,7 @@ def assign(body: Assign, context: OperationContext) -> None:
     """Execute `trials.assign`, whose rules are described at `Assign`."""
     one = _placed(body.participant, context)
     _, drawing = _sponsor_and_drawing(one.trial, context)
-    require_sender(context, drawing.keeper, "keeper")
+    require_sender(context, drawing.keeper, "unblinded statistician")
     PARTICIPANTS.put(context.state, msgspec.structs.replace(one, sealed=body.sealed), body.participant)
     told = [one.dispenser or one.site, drawing.desk]
     ASSIGNED.emit(context, list(dict.fromkeys([body.participant, one.trial, *told])), Told(one.trial))
@@ -265,7 +265,7 @@ def unblind(body: Unblind, context: OperationContext) -> None:
     """Execute `trials.unblind`, whose rules are described at `Unblind`."""
     one = _placed(body.participant, context)
     _, drawing = _sponsor_and_drawing(one.trial, context)
-    require_sender(context, drawing.desk, "emergency desk")
+    require_sender(context, drawing.desk, "emergency service")
     if body.hour_ms % HOUR_MS or body.hour_ms > context.time_ms:
         raise BAD_HOUR(f"{body.hour_ms} ms")
     if OPENINGS.get(context.state, body.participant) is not None:
@@ -281,7 +281,7 @@ def unblind(body: Unblind, context: OperationContext) -> None:
 def interim(body: Interim, context: OperationContext) -> None:
     """Execute `trials.interim`, whose rules are described at `Interim`."""
     _, drawing = _sponsor_and_drawing(body.trial, context)
-    require_sender(context, drawing.keeper, "keeper")
+    require_sender(context, drawing.keeper, "unblinded statistician")
     course = progress_of(context.state, body.trial)
     if body.number != course.interims + 1:
         raise NOT_NEXT(f"there are {course.interims}")

@@ -153,7 +153,7 @@ async def book(
         raise Refused("cli.bad_value", "--name is empty: the clinic needs your name")
     for text in (name, phone, born):
         if len(text) > NAME_CHARS_MAX:
-            raise Refused("cli.bad_value", f"{text[:40]!r}…: at most {NAME_CHARS_MAX} letters")
+            raise Refused("cli.bad_value", f"{text[:40]!r}…: at most {NAME_CHARS_MAX} characters")
     own, written_down = again or booking_token.new(), Letter(name, born, phone, reason)
     if again is not None and (found := await _standing(session, own)) is not None:
         await client.write_again(session, found, written_down, own)
