@@ -19,7 +19,7 @@ COLUMNS: Final = 80
 PICTURE: Final = Path(__file__).parents[1] / "docs" / "demo.svg"
 STYLES: Final = re.compile(r"@font-face \{.*?\}\n", re.DOTALL)
 """Matches web font declarations, which are removed so that the image loads nothing from other sites."""
-ENDS_WITH: Final = "Three things to try:"
+ENDS_WITH: Final = "Three things to try"
 
 
 def run(*words: str) -> str:

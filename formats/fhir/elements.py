@@ -95,7 +95,7 @@ class Member:
         """
         word = unicodedata.normalize("NFKC", self.text()).strip(" .").casefold()
         if word and word not in known:
-            raise self.refuse(f"{word[:40]!r} is not one of {', '.join(sorted(known))}")
+            raise self.refuse(f"{word[:40]!r} is not one of {', '.join(sorted(filter(None, known)))}")
         return word
 
     def number(self) -> Decimal | None:

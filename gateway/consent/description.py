@@ -41,7 +41,7 @@ _PURPOSES: Final[Mapping[str, str]] = {
     "TRAIN": "training staff",
     "TREAT": "treatment",
 }
-_LEVELS: Final = ("not confidential", "little", "moderately", "normally", "restricted", "very restricted")
+_LEVELS: Final = ("unrestricted", "low", "moderate", "normal", "restricted", "very restricted")
 """The confidentiality levels, in the order of their codes."""
 
 
@@ -113,9 +113,9 @@ def _limits(
     if condition.labels is not None:
         yield f"with the label {_or(condition.labels)}"
     if condition.level_max is not None:
-        yield f"that are {_LEVELS[condition.level_max]} confidential ({CONFIDENTIALITY[condition.level_max]}) or less"
+        yield f"with confidentiality {_LEVELS[condition.level_max]} ({CONFIDENTIALITY[condition.level_max]}) or lower"
     if condition.level_min is not None:
-        yield f"that are {_LEVELS[condition.level_min]} confidential ({CONFIDENTIALITY[condition.level_min]}) or more"
+        yield f"with confidentiality {_LEVELS[condition.level_min]} ({CONFIDENTIALITY[condition.level_min]}) or higher"
     if condition.period_start_ms is not None:
         yield f"from {_when(condition.period_start_ms)} on"
     if condition.period_end_ms is not None:

@@ -96,7 +96,7 @@ class TrialHistory:
         """Return the version with this number. Raises `register.unknown` if there is none."""
         if not 1 <= number <= len(self.versions):
             raise contract.UNKNOWN(
-                f"{self.id.hex()} has {len(self.versions)} versions, so there is no version {number}"
+                f"{self.id.hex()} has no version {number}; the newest is {len(self.versions)}"
             )
         return self.versions[number - 1]
 

@@ -75,7 +75,7 @@ def test_every_condition_is_said() -> None:
     )
     (told,) = said(rule(conditional=True), conditions=(condition,))
     for words in (
-        *("of the type Condition or Observation", "written by Practitioner/7", "label ETHUD", "(N) or less"),
+        *("of the type Condition or Observation", "written by Practitioner/7", "label ETHUD", "(N) or lower"),
         *("from 1970-01-01 on", "no later than the end of 2026-12-31"),
     ):
         assert words in told
