@@ -87,7 +87,7 @@ class Stage:
             one.rpc.share_writes(self.sessions[0].rpc)
 
     async def refused(self, action: Awaitable[object], *groups: str) -> None:
-        """Await an action that is expected to be rejected. See `refusal`."""
+        """Await an action that must fail with an error code in one of these groups, and print the cause."""
         with self.refusal(*groups):
             await action
 

@@ -22,7 +22,7 @@ class Word(msgspec.Struct, frozen=True):
 
 
 def publish_address(folder: Path, word: Word) -> None:
-    """Publish the gateway's address."""
+    """Write the FHIR gateway's address to a file in the node's data folder, where the portal finds it."""
     write_atomically(folder / FILE, msgspec.json.encode(word) + b"\n")
 
 

@@ -51,7 +51,7 @@ class _PeersFile(Section, frozen=True):
 
 
 def load_config(path: Path, environment: Mapping[str, str] = os.environ) -> Config:
-    """Load the file and apply environment overrides.
+    """Load a node's configuration file and apply the overrides from the environment.
 
     Raises `Refused` (`config.*`) with the file, key and expected value.
     """

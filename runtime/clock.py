@@ -85,7 +85,9 @@ class _Ahead(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ForwardClock:
-    """A test network's clock. Calling it returns Unix milliseconds; without a file, the offset is zero.
+    """A test network's clock: this machine's time plus an offset that is stored in a file.
+
+    Calling the clock returns Unix milliseconds. If the file does not exist, the offset is zero.
 
     Pass None as `chain_id` if the network is not known yet. Creating or reading the clock raises `Refused`
     (`clock.malformed`, `clock.other_network`, `config.unreadable`) if its file is invalid.
@@ -116,7 +118,11 @@ class ForwardClock:
         with alone(self._path.parent):  # two programs may do this at the same time
             ahead_ms = self.ahead_ms + ms
             if ms < 0 or ahead_ms > AHEAD_MS_MAX:
-                raise Refused("clock.bad_step", f"{ms} ms, {ahead_ms} in all: expected 0 to {AHEAD_MS_MAX}")
+                raise Refused(
+                    "clock.bad_step",
+                    f"cannot advance the clock by {ms} ms to an offset of {ahead_ms} ms: "
+                    f"the step must not be negative, and the offset must be at most {AHEAD_MS_MAX} ms",
+                )
             _write(self._path, _Ahead(self._chain_id.hex(), ahead_ms))
         return self()
 
@@ -138,7 +144,10 @@ class ForwardClock:
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Refused("clock.malformed", f"{self._path}: {error}") from None
         if self._chain_id is not None and said.chain_id != self._chain_id.hex():
-            raise Refused("clock.other_network", f"{self._path}: the clock of chain {said.chain_id[:100]}")
+            raise Refused(
+                "clock.other_network",
+                f"{self._path}: this clock belongs to another chain, {said.chain_id[:100]}",
+            )
         return said.ahead_ms
 
 

@@ -131,7 +131,7 @@ class NameIndex:
             self.add(one)
 
     def add(self, one: KnownName) -> None:
-        """Add an id and its name, if any."""
+        """Index an identity, so that it can be found by a prefix of its id and, if it has one, by its name."""
         digits, ids = one.id.hex(), self._ids.setdefault(len(one.id), [])
         place = bisect_left(ids, digits)
         if ids[place : place + 1] != [digits]:
@@ -149,7 +149,7 @@ class NameIndex:
     def resolve(self, text: str, size: int) -> KnownName:
         """Resolve a name or the prefix of an id of `size` bytes.
 
-        Raises Unresolved unless exactly one entry matches.
+        Raises `UnresolvedName` unless exactly one entry matches.
         """
         by_name = {id_: one for id_, one in self._namesakes(text).items() if len(id_) == size}
         own = [one for one in by_name.values() if one.is_own]

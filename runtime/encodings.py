@@ -35,7 +35,7 @@ def encoding_of(head: bytes) -> tuple[int, str]:
 def as_utf8(raw: bytes) -> bytes:
     """Convert text to UTF-8 without a byte order mark.
 
-    Bytes that are invalid in the detected encoding are returned unchanged.
+    If the text is invalid in the encoding that was detected, this function does not convert any of it.
     """
     mark, encoding = encoding_of(raw)
     if encoding == "utf-8":

@@ -155,7 +155,7 @@ def group() -> CommandGroup:
 
 
 def lazy_group(package: str, modules: Mapping[str, Iterable[str]]) -> CommandGroup:
-    """A group that imports a module of `package` only when one of that module's commands is needed.
+    """Create a command group that imports a module of `package` only when one of its commands is needed.
 
     `modules` lists the commands of each module's `app`.
     """

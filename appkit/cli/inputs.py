@@ -132,7 +132,7 @@ class FromNow(int):
 
 
 def time_from_now(text: str) -> int:
-    """Parse a time as `moment` does, but return a duration as a `FromNow`."""
+    """Parse a time into Unix milliseconds. A duration becomes a `FromNow`, which is later recounted from block time."""
     return FromNow(text, wall_ms()) if _DURATION.fullmatch(text) else moment(text, 0)
 
 
@@ -282,7 +282,7 @@ def find_wallet(path: Path) -> Path:
     found = sorted(path.parent.glob(f"{path.name}*-*.wallet"))
     if len(found) > 1:
         raise Refused(
-            "cli.ambiguous", f"{path}: {len(found)} wallets match this prefix, starting with {found[0].name}"
+            "cli.ambiguous", f"{path}: {len(found)} wallets match this prefix; the first is {found[0].name}"
         )
     return found[0] if found else path
 

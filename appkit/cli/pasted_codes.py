@@ -17,7 +17,9 @@ _T = TypeVar("_T")
 
 
 def codes_in(path: Path, read: Callable[[str], _T]) -> list[_T]:
-    """Parse each code in a file with `read`, skipping those that `read` rejects.
+    """Return the secret codes in a text file, such as voucher or prescription codes, each parsed with `read`.
+
+    This function skips a code if `read` rejects it.
 
     Raises:
         Refused: `cli.unreadable`, or `cli.bad_value` if the file is too large.

@@ -49,7 +49,10 @@ class Sighting:
 
 
 def plant(raw: bytes, label: str) -> Planted:
-    """Add canaries to a JSON document. `label` makes them differ from those of other documents."""
+    """Add a unique marker word (a canary) to each free-text field of a FHIR document, so that leaks can be found.
+
+    `label` makes the words differ from those of other documents.
+    """
     texts: list[str] = []
 
     def marked(text: str) -> str:

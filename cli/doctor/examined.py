@@ -54,7 +54,7 @@ class Examined:
 
     @cached_property
     def disks(self) -> list[Path]:
-        """The existing store folders. Each may be on a separate disk."""
+        """The node's data folder and its store folders, if they exist. Each may be on a separate disk."""
         data = self.config.data_dir
         return [path for path in (data, *(data / name for name in FOLDERS)) if path.exists()]
 

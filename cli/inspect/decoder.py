@@ -53,8 +53,9 @@ class ShapeMismatch(ValueError):
 
 
 def unpacked(raw: bytes) -> Any:
-    """Decode exactly one MessagePack value, with arrays as tuples. Raises Unfit if it is incomplete or has trailing
-    bytes.
+    """Decode exactly one MessagePack value, with arrays as tuples.
+
+    Raises `ShapeMismatch` if it is incomplete or has trailing bytes.
 
     The bytes are scanned first, so an array with a forged length allocates no memory.
     """
@@ -73,12 +74,12 @@ def is_canonical(raw: bytes) -> bool:
 
 
 def named(kind: str, raw: bytes) -> dict[str, Any]:
-    """Decode bytes as the named type. Raises Unfit if they do not match."""
+    """Decode bytes as the named type. Raises `ShapeMismatch` if they do not match."""
     return structure(kind, unpacked(raw))
 
 
 def structure(kind: str, value: Any) -> dict[str, Any]:
-    """Convert a decoded array to a dictionary with the named type's fields. Raises Unfit if it does not match."""
+    """Convert a decoded array to a dictionary with the named type's fields, or raise `ShapeMismatch`."""
     fields, tag = shapes().types[kind], shapes().tags.get(kind)
     if not isinstance(value, tuple):
         raise ShapeMismatch(f"{kind} must be an array")
@@ -105,7 +106,7 @@ def structure(kind: str, value: Any) -> dict[str, Any]:
 
 
 def shown(shape: Shape, value: Any) -> Any:
-    """Convert a decoded value to JSON. Raises Unfit if it does not match the shape."""
+    """Convert a decoded value to JSON. Raises `ShapeMismatch` if it does not match the shape."""
     match shape:
         case "bool" if isinstance(value, bool):
             return value
@@ -138,7 +139,7 @@ def shown(shape: Shape, value: Any) -> Any:
 
 
 def first(kinds: Sequence[Shape], read: Callable[[Any], Any]) -> Any:
-    """Return the result of `read` for the first shape that matches. Raises Unfit if none does."""
+    """Return the result of `read` for the first shape that matches. Raises `ShapeMismatch` if none does."""
     for one in kinds:
         try:
             return read(one)
@@ -205,7 +206,7 @@ def _verdict(said: dict[str, Any], fields: Mapping[str, Any]) -> None:
 
 
 def verdict(leaf: bytes, transaction: Mapping[str, Any]) -> dict[str, Any]:
-    """Decode a receipt leaf, with each result typed by the transaction's corresponding operation. Raises Unfit."""
+    """Decode a receipt leaf, with each result typed by the transaction's operation. Raises `ShapeMismatch`."""
     names = [one["name"] for one in transaction["operations"]]
     results = [
         _one_of(shapes().operations.get(name, ((), ()))[1], result) if result else ""

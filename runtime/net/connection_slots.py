@@ -19,9 +19,9 @@ Caller = TypeVar("Caller", bound=Hashable)
 
 
 class ConnectionSlots(Generic[Caller]):
-    """The connection slots in use, by host.
+    """A limit on open connections. If it is reached, a new connection evicts one from the busiest hosts.
 
-    Hosts with at most `fair` connections count as equally loaded. A member needs two at a time, one per channel,
+    Hosts with at most `fair` connections count as equally busy. A peer node needs two at a time, one per channel,
     and must not be evicted before attackers that use one per address.
     """
 

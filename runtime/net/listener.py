@@ -66,7 +66,10 @@ def addresses_of(host: str) -> list[tuple[sockets.AddressFamily, str]]:
 
 
 def listen(host: str, port: int) -> list[sockets.socket]:
-    """Open a listening socket on each of a host's addresses. Raises OSError if the port is in use or none is local."""
+    """Open a listening socket on each of a host's addresses.
+
+    Raises OSError if the port is in use, or if none of the addresses belongs to this machine.
+    """
     addresses = addresses_of(host)
     for left in reversed(range(PORTS_TRIED_MAX)):
         opened: list[sockets.socket] = []
