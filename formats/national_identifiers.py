@@ -292,7 +292,10 @@ def official_number(scheme: str, written: str) -> OfficialNumber:
 
 
 def number_of_identifier(system: str, value: str) -> OfficialNumber | None:
-    """Return the national identifier in a FHIR Identifier, or None for other systems. Raises as `official_number`."""
+    """Return the national identifier in a FHIR Identifier, or None for other systems.
+
+    Raises the same errors as `official_number`.
+    """
     bare = re.sub(r"^(https?://|urn:oid:)", "", system.strip(), flags=re.IGNORECASE).rstrip("/")
     scheme = SYSTEMS.get(bare)
     return None if scheme is None else official_number(scheme, value)

@@ -111,7 +111,7 @@ def is_day_first(column: Iterable[str]) -> bool | None:
 
 
 def is_serial(text: str) -> bool:
-    """Return whether a cell looks like the number of days as which a spreadsheet stores a date."""
+    """Return whether a cell looks like a spreadsheet's serial date, which is a count of days."""
     return _SERIAL.fullmatch(text.strip()) is not None
 
 

@@ -33,7 +33,7 @@ def coded(system: str, code: str, text: str = "", *, display: str | None = None)
 
 
 def concept(names: Iterable[str], text: str = "") -> Json:
-    """Build a CodeableConcept from names. Its text is `text`, or else the first name without a system."""
+    """Build a CodeableConcept from `system|code` tokens. Its text is `text`, or else the first token with no system."""
     split = [name.rpartition("|") for name in names]
     text = text or next((code for system, _, code in split if not system), "")
     built: Json = lean(
@@ -43,7 +43,7 @@ def concept(names: Iterable[str], text: str = "") -> Json:
 
 
 def reference(names: Iterable[str]) -> Json:
-    """Build a Reference from names: by URL or else by type and id, and by the first identifier."""
+    """Build a Reference from URL, `Type|id` and `system|value` tokens. It uses the URL or id, and one identifier."""
     built: Json = {}
     for system, bar, value in (name.partition("|") for name in names):
         if not bar:
@@ -56,7 +56,7 @@ def reference(names: Iterable[str]) -> Json:
 
 
 def identity(resource_type: str, names: Iterable[str]) -> Json:
-    """Build the `id` and `identifier` of a resource from its names."""
+    """Build the `id` and `identifier` of a resource from `Type|id` and `system|value` tokens."""
     split = [name.partition("|") for name in names if "|" in name]
     return {
         "id": next((value for system, _, value in split if system == resource_type), None),

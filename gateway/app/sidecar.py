@@ -63,7 +63,10 @@ class SidecarConnections:
 
 @asynccontextmanager
 async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnections]:
-    """Connect to the node, and run the ingestion pipeline and the wallet reloader. Raises as `receiving.opened`."""
+    """Connect to the node, and run the ingestion pipeline and the wallet reloader.
+
+    Raises the same errors as `receiving.opened`.
+    """
     async with AsyncExitStack() as stack:
         rpc = await stack.enter_async_context(beside.node.client())
         others = [

@@ -94,7 +94,11 @@ class OpenCharts:
     # --- opening ----------------------------------------------------------------------------------------------------
 
     async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
-        """See `Charts`. Concurrent requests share one decision. Also raises Refused `gateway.ended`."""
+        """Open a patient's chart, using the cache if possible. Concurrent requests share one access decision.
+
+        Raises:
+            Refused: `gateway.ended`, or the errors of `Charts.open`.
+        """
         if asker.patient is not None and asker.patient != patient:
             raise Refused("gateway.denied")
         key = (asker.whose, patient)
@@ -115,7 +119,7 @@ class OpenCharts:
         return chart
 
     async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
-        """See `Charts`."""
+        """Open several charts, each with its own logged access decision. Denied patients are omitted."""
         room = asyncio.Semaphore(PATIENTS_AT_ONCE)
 
         async def one(patient: bytes) -> OpenChart | None:
@@ -131,7 +135,7 @@ class OpenCharts:
         return [chart for chart in found if chart is not None]
 
     def opened(self, asker: FhirRequester) -> list[OpenChart]:
-        """See `Charts`."""
+        """Return the requester's cached charts, most recently used first, without contacting the network."""
         mine = [key for key in reversed(self._kept) if key[0] == asker.whose]
         found = [self._cached(key) for key in mine if asker.patient in (None, key[1])]
         return [kept.read.chart for kept in found if kept is not None]

@@ -15,7 +15,7 @@ _KEPT: Final = "status"
 
 
 class Status:
-    """Writes status updates. They block on disk I/O, but are infrequent."""
+    """Saves the FHIR connector's progress and last error. Updates block on disk I/O, but are infrequent."""
 
     def __init__(self, known: SyncStateStore, url: str, told: SubmissionStats) -> None:
         self._known = known

@@ -57,7 +57,7 @@ class AccountingCache:
         self._kept: OrderedDict[_Place, tuple[float, asyncio.Task[CachedAccounting]]] = OrderedDict()
 
     async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
-        """Return a patient's AuditEvents as a chart. Raises as `ask`."""
+        """Return a patient's AuditEvents as a chart. Raises the same errors as `ask`."""
         return (await self.ask(asker, patient)).chart
 
     async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:

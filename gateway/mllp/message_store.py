@@ -92,7 +92,7 @@ class Standing:
             ]
 
     def undo(self, delivery: bytes, begun: Iterable[TopicRecord]) -> None:
-        """Roll back `begin` after the queue rejected the batch."""
+        """Discard a batch's new records and pending retractions after the ingestion queue rejected the batch."""
         with self._write() as table:
             table.execute("DELETE FROM ending WHERE delivery = ?", (delivery,))
             table.executemany("DELETE FROM standing WHERE topic = ? AND reference = ?", list(begun))

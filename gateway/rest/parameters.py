@@ -82,7 +82,9 @@ async def read_parameters(request: web.Request, known: Collection[str]) -> Opera
         _take(await read_resource(request), found, known)
     count = len(found.resources) + sum(map(len, found.texts.values()))
     if count > VALUES_MAX:
-        raise Refused("gateway.bad_request", f"{count} values; a request has at most {VALUES_MAX}")
+        raise Refused(
+            "gateway.bad_request", f"the request has {count} parameter values; the limit is {VALUES_MAX}"
+        )
     unknown = (found.texts.keys() | found.resources.keys()) - set(known) - ABOUT_THE_ANSWER
     if unknown and "handling=lenient" not in prefer_values(request):
         told = f"{', '.join(sorted(unknown))[:200]}: unknown parameter"

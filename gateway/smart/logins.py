@@ -139,7 +139,10 @@ class Logins:
         return self._done(pending, replace(pending.login, patient=patient))
 
     async def left(self, token: str) -> None:
-        """Handle a back-channel logout by revoking the user's tokens and session. Raises as `Provider.left`."""
+        """Handle a back-channel logout by revoking the user's tokens and session.
+
+        Raises the same errors as `Provider.left`.
+        """
         found = await self._provider.left(token)
         store = self._server.store
         if await asyncio.to_thread(store.see, LOGOUT, found.word, found.until_s * 1_000):

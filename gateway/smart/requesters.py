@@ -31,7 +31,10 @@ class TokenAskers:
         return known
 
     async def asker(self, token: str) -> FhirRequester:
-        """Return the requester for a token. Raises as `known`, or as `Shifts.begin` if a new session key is needed."""
+        """Return the requester for a token.
+
+        Raises the same errors as `known`, or as `Shifts.begin` if a new session key is needed.
+        """
         known = self.known(token)
         grant, client = known.grant, self._clients.find(known.grant.client)
         if client is None:

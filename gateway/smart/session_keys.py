@@ -40,7 +40,7 @@ class SessionKeyManager:
     async def begin(self, practitioner: bytes, lasting_ms: int = LOGIN_MS_MIN) -> Shift:
         """Return a session key that is valid for at least `lasting_ms`, creating one if needed.
 
-        Raises as `sessions.begin`.
+        Raises the same errors as `sessions.begin`.
         """
         async with self._turns[practitioner]:
             now_ms = self._institution.clock_ms
@@ -62,7 +62,7 @@ class SessionKeyManager:
         return entry is not None and entry.revoked_ms is None
 
     async def session(self, practitioner: bytes) -> Session:
-        """Return a session that signs as the practitioner. Raises as `begin`."""
+        """Return a session that signs as the practitioner. Raises the same errors as `begin`."""
         known = self._open.get(practitioner)
         if known is None or known[0] <= self._institution.clock_ms:
             shift = await self.begin(practitioner, lasting_ms=1)

@@ -31,7 +31,7 @@ Id = Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
 
 
 class Asked(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A new declaration: its hex-encoded body without the co-signer, and the patient's name if known."""
+    """A new emergency declaration: its hex-encoded body without the co-signer, and the patient's name if known."""
 
     body: Annotated[str, Meta(pattern="^([0-9a-f]{2})*$", max_length=2 * BODY_BYTES_MAX)]
     patient: Annotated[str, Meta(max_length=200)] = ""
@@ -47,7 +47,7 @@ class Second(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Waiting(msgspec.Struct):
-    """A pending declaration. `sender` and `name` identify the first signer."""
+    """An emergency access declaration that awaits a co-signer. `sender` and `name` identify the first signer."""
 
     sender: str
     name: str
@@ -59,7 +59,7 @@ class Waiting(msgspec.Struct):
 
 
 class Declarations:
-    """The pending declarations. They are held in memory and lost on restart."""
+    """The emergency access declarations that await a co-signer. They are held in memory and lost on restart."""
 
     def __init__(self, chain_id: bytes, institution: bytes, clock_ms: Callable[[], int]) -> None:
         self._chain_id = chain_id
@@ -68,7 +68,7 @@ class Declarations:
         self._words = ExpiringMap[Waiting]("declarations", WAITING_MAX, clock_ms)
 
     def begin(self, sender: bytes, name: str, asked: Asked) -> tuple[str, Waiting]:
-        """Store a declaration, and return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
+        """Store an emergency declaration; return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
         declared(asked.body)
         code = "".join(secrets.choice(LETTERS) for _ in range(CODE_LETTERS))
         until_ms = self._clock_ms() + LIFE_MS
@@ -77,7 +77,7 @@ class Declarations:
         return code, made
 
     def find(self, code: str) -> Waiting:
-        """Return the declaration with this code. Raises Refused `staffroom.unknown_code`."""
+        """Return the pending emergency declaration with this code. Raises Refused `staffroom.unknown_code`."""
         found = self._words.find(code.upper())
         if found is None:
             raise Refused("staffroom.unknown_code")
@@ -107,6 +107,6 @@ class Declarations:
 
 
 def declared(body: str) -> Declare:
-    """Decode a declaration and remove any co-signer fields. Raises Refused `codec.*`."""
+    """Decode an emergency declaration and remove any co-signer fields. Raises Refused `codec.*`."""
     found = codec.decode(bytes.fromhex(body), Declare, BODY_BYTES_MAX)
     return msgspec.structs.replace(found, second_credential=None, second=None)

@@ -58,7 +58,7 @@ class EventEvaluator:
         await asyncio.to_thread(self._store.tell, one.id, waiting, found)
 
     async def sift(self, one: Subscription, asker: FhirRequester, waiting: QueuedEvent) -> None:
-        """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises as `look`."""
+        """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises the same errors as `look`."""
         async with self._room:
             is_news = await self._sources[one.asked.topic].may_be(asker, waiting.patient, waiting.about)
         if not is_news:
@@ -67,7 +67,7 @@ class EventEvaluator:
     async def standing(
         self, one: Subscription, asker: FhirRequester, events: Sequence[NumberedEvent]
     ) -> list[NumberedEvent]:
-        """Return the events that the subscriber may still see. Raises as `look`."""
+        """Return the events that the subscriber may still see. Raises the same errors as `look`."""
         source, found = self._sources[one.asked.topic], []
         for event in events:
             is_read = _may(asker, event.focus.partition("/")[0])
@@ -83,7 +83,10 @@ class EventEvaluator:
         events: Sequence[NumberedEvent] = (),
         content: str = "",
     ) -> bytes:
-        """Encode a notification, including the currently readable resources if requested. Raises as `look`."""
+        """Encode a notification, including the currently readable resources if requested.
+
+        Raises the same errors as `look`.
+        """
         content, room = content or one.asked.content, NOTIFICATION_BYTES_MAX
         resources: dict[str, Entry] = {}
         if content == requests.FULL and asker is not None:

@@ -109,7 +109,7 @@ def read(resource: Any) -> Asked:
 
 
 def queries(asked: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
-    """Parse a subscription's filters as queries. Raises as `read`."""
+    """Parse a subscription's filters as queries. Raises the same errors as `read`."""
     topic, found = TOPICS[asked.topic], []
     for one in asked.filters:
         kind, _, given = one.partition("?")

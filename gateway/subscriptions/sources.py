@@ -50,11 +50,11 @@ class Source(Protocol):
         ...
 
     async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
-        """Return whether an event may be visible, without a logged access request. Raises as `news`."""
+        """Return whether an event may be visible, without a logged access request. Raises the same errors as `news`."""
         ...
 
     async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
-        """Return whether the requester may still see an earlier event. Raises as `news`."""
+        """Return whether the requester may still see an earlier event. Raises the same errors as `news`."""
         ...
 
     async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:

@@ -238,7 +238,7 @@ class Store:
             return [NumberedEvent(*row) for row in rows]
 
     def sent(self, identifier: str, numbers: Iterable[int]) -> None:
-        """Mark events as delivered, and delete the oldest beyond EVENTS_KEPT_MAX."""
+        """Mark subscription events as delivered, and delete delivered events older than the last EVENTS_KEPT_MAX."""
         with self._changing() as disk:
             places = [(identifier, one) for one in numbers]
             disk.executemany("UPDATE event SET sent = 1 WHERE subscription = ? AND number = ?", places)

@@ -145,7 +145,10 @@ class IntakeJournal:
             return [known for (identity,) in rows if (known := _known(journal, identity)) is not None]
 
     def note_known(self, known: KnownPerson, confirmed: Confirmation | None = None) -> None:
-        """Durably store a patient's numbers, demographics and any confirmation. Raises as `require_same_person`."""
+        """Durably store a patient's numbers, demographics and any confirmation.
+
+        Raises the same errors as `require_same_person`.
+        """
         with self._open() as journal:
             journal.execute("INSERT OR IGNORE INTO account VALUES (?, ?)", (known.identity, known.person))
             found = journal.execute(

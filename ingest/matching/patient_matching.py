@@ -307,7 +307,7 @@ class PatientMatcher:
             # Do not store unconfirmed details, because they may be another person's.
             account = f"account {known.identity.hex()}" if known.identity else "a patient of an earlier file"
             note = (
-                f"{_told(differing)} what is known of {account}: check that it is the same person, and "
+                f"{_told(differing)} the stored demographics of {account}: check that it is the same person, and "
                 'confirm with --confirm-person "HOW YOU KNOW"'
             )
             return MatchedPatient(known, (note,))
@@ -375,9 +375,12 @@ def _differs(known: KnownPerson, differing: Sequence[str], *, named: bool) -> Re
     account = f"account {known.identity.hex()}" if known.identity else "a patient of an earlier file"
     same = 'If it is the same person, import this file separately with --confirm-person "HOW YOU KNOW"'
     if named:
-        return Refused("bundle.another_patient", f"{_told(differing)} what is known of {account}. {same}")
+        return Refused(
+            "bundle.another_patient", f"{_told(differing)} the stored demographics of {account}. {same}"
+        )
     detail = (
-        f"{_told(differing)} what is known of {account}, which has the same record number. {same}; if it is another, "
+        f"{_told(differing)} the stored demographics of {account}, which has the same record number. "
+        f"{same}; if it is another, "
         "with --patient ID or --patient new"
     )
     return Refused("bundle.person_differs", detail)

@@ -37,7 +37,7 @@ def clear_erased(folder: Path, is_erased: Callable[[bytes], bool]) -> None:
 
 
 def names_of(folder: Path, identity: bytes) -> frozenset[bytes]:
-    """Return the hashed source references of a patient and their records. Raises as `clear_erased`."""
+    """Return the hashed source references of a patient and their records. Raises the same errors as `clear_erased`."""
     with _opened(folder) as file:
         if file is None:
             return frozenset()
@@ -47,13 +47,16 @@ def names_of(folder: Path, identity: bytes) -> frozenset[bytes]:
 
 
 def keep_out(folder: Path, numbers: Iterable[bytes]) -> None:
-    """Block automatic imports for these hashed record numbers. Raises as `clear_erased`."""
+    """Block automatic imports for these hashed record numbers. Raises the same errors as `clear_erased`."""
     with closing(InboxFile(folder / INBOX_FILE)) as file, file.writing() as table:
         table.executemany("INSERT OR IGNORE INTO unlinked VALUES (?)", [(one,) for one in numbers])
 
 
 def forget(folder: Path, identity: bytes) -> None:
-    """Delete everything that links an account to a person or to source references. Raises as `clear_erased`."""
+    """Delete everything that links an account to a person or to source references.
+
+    Raises the same errors as `clear_erased`.
+    """
     with _opened(folder) as file:
         if file is None:
             return

@@ -107,7 +107,7 @@ class QueueRecorder:
     ) -> None:
         """Record a patient's batch parts in order, tracking progress in `arrived`.
 
-        Raises as `Intake.take`, `RecordWithdrawer`.
+        Errors from `Intake.take` and `RecordWithdrawer` propagate.
         """
         for number, (share, promised) in enumerate(runs(shares)):
             items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]

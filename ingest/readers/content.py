@@ -78,7 +78,10 @@ class Content:
         return self._utf8
 
     def whole_text(self, bytes_max: int = WHOLE_BYTES_MAX) -> bytes:
-        """Return the whole text as UTF-8. A UTF-8 file keeps its byte order mark. Raises as `whole` and `text`."""
+        """Return the whole text as UTF-8. A UTF-8 file keeps its byte order mark.
+
+        Raises the same errors as `whole` and `text`.
+        """
         if self.encoding == "utf-8":
             return self.whole(bytes_max)
         if self.size > 2 * bytes_max:

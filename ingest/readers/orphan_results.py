@@ -32,7 +32,7 @@ class Charted(Protocol):
 
     @property
     def chart(self) -> Chart:
-        """The records and their patient."""
+        """One patient's records, with the Patient resource if the file had one."""
         ...
 
 

@@ -34,14 +34,14 @@ _LENGTH_BYTES: Final = 4
 
 
 class Spool:
-    """An append-only store of resources, addressed by position. It is not thread-safe."""
+    """An append-only store of resources, addressed by byte offset. It is not thread-safe."""
 
     def __init__(self, bytes_max: int = SPOOL_BYTES) -> None:
         self._file: IO[bytes] = tempfile.SpooledTemporaryFile(max_size=bytes_max)  # noqa: SIM115 - `close` does
         self._end = 0
 
     def add(self, kept: SpooledResource) -> int:
-        """Append a resource and return its position. Raises Refused `bundle.oversized` if the disk is full."""
+        """Append a resource and return its byte offset. Raises Refused `bundle.oversized` if the disk is full."""
         encoded = _out.encode(kept)
         place = self._end
         try:
@@ -57,18 +57,18 @@ class Spool:
         return place
 
     def get(self, place: int) -> SpooledResource:
-        """Return the resource at a position."""
+        """Return the resource at a byte offset in the spool."""
         self._file.seek(place)
         length = int.from_bytes(self._file.read(_LENGTH_BYTES), "big")
         return _in.decode(self._file.read(length))
 
     @property
     def end(self) -> int:
-        """The position of the next resource to be added."""
+        """The byte offset of the next resource to be added."""
         return self._end
 
     def size(self, place: int) -> int:
-        """Return the encoded size of the resource at a position."""
+        """Return the encoded size of the resource at a byte offset in the spool."""
         self._file.seek(place)
         return int.from_bytes(self._file.read(_LENGTH_BYTES), "big")
 
