@@ -287,7 +287,7 @@ def _verify_pre_prepare(
     if message.block.height != message.height or message.block.header.chain_id != chain_id:
         raise PeerFault("the pre-prepare's block has another height or chain")
     if (message.justification is None) != (message.view == 0):
-        raise PeerFault("a pre-prepare must be justified in every view except view 0")
+        raise PeerFault("a pre-prepare must have a justification if and only if its view is above 0")
     digest = prepare_digest(chain_id, message.height, message.view, message.block_hash)
     _verify_vote(message.sender, digest, message.signature, validators, verify)
     if message.justification is not None:

@@ -33,7 +33,10 @@ class Point(Protocol):
         ...
 
     def commitment(self, challenge: bytes, response: bytes, base: Point | None, /) -> bytes | None:
-        """`response · base - challenge · self`, with G for None. Its time depends on the scalars: never for secrets."""
+        """Return `response · base - challenge · self`. If `base` is None, use the group's generator.
+
+        The running time depends on the scalars, so never pass secrets.
+        """
         ...
 
 

@@ -63,7 +63,7 @@ def node_hash(left: bytes, right: bytes) -> bytes:
 
 
 def merkle_root(leaves: Sequence[bytes]) -> Digest:
-    """The RFC's MTH over the leaves' data: 32 bytes."""
+    """Return the 32-byte Merkle Tree Hash (MTH) of the leaves' data."""
     if compiled.loops is not None:
         return Digest(compiled.loops.merkle_root(leaves))
     return merkle_root_of_hashes([_sha256(b"\x00" + leaf).digest() for leaf in leaves])

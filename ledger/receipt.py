@@ -226,7 +226,10 @@ def _root_above(leaf: bytes, path: MerklePath) -> bytes:
         left = path.left >> place & 1
         if left and sibling == running:
             # With two equal halves, either side would verify. Only the right side is canonical.
-            raise Refused("receipt.invalid", "a Merkle path has its own hash on the left")
+            raise Refused(
+                "receipt.invalid",
+                "a Merkle path is not canonical: a left sibling equals the hash computed so far",
+            )
         running = node_hash(sibling, running) if left else node_hash(running, sibling)
     return running
 

@@ -232,9 +232,12 @@ def check_run(blocks: Sequence[Block], last: int, expected: bytes) -> None:
     The run must not include genesis, which peers never send. Raises Refused `snapshot.invalid`.
     """
     if not blocks:
-        raise Refused("snapshot.invalid", "a run of blocks is empty")
+        raise Refused("snapshot.invalid", "the range of blocks is empty")
     if len(blocks) > last:
-        raise Refused("snapshot.invalid", f"{len(blocks)} blocks up to height {last}: genesis is not sent")
+        raise Refused(
+            "snapshot.invalid",
+            f"{len(blocks)} blocks cannot end at height {last}, because the range must exclude genesis",
+        )
     for block in reversed(blocks):
         if block.height != last or block.header.hash != expected:
             raise Refused("snapshot.invalid", f"a block is not the one that belongs at height {last}")

@@ -68,9 +68,9 @@ class Connection:
             raise ConnectionAbortedError("closed by the peer")
         if message.type is aiohttp.WSMsgType.ERROR:
             if isinstance(message.data, aiohttp.WebSocketError):
-                raise PeerFault(f"a broken websocket: {message.data}", GARBAGE_WEIGHT)
+                raise PeerFault(f"websocket protocol error: {message.data}", GARBAGE_WEIGHT)
             raise ConnectionResetError(str(message.data))
-        raise PeerFault(f"a websocket message of type {message.type!r}", GARBAGE_WEIGHT)
+        raise PeerFault(f"unexpected websocket message of type {message.type!r}", GARBAGE_WEIGHT)
 
     async def send(self, frame: bytes) -> None:
         """Send a frame; waits while the peer does not read. OSError or aiohttp.ClientError at the end."""

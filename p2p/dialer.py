@@ -118,7 +118,7 @@ class Dialer:
         answer = read_welcome(raw)
         if answer.verdict == Verdict.ACCEPTED:
             if answer.version != PROTOCOL_VERSION or answer.chain_id != self._chain_id:
-                raise PeerFault("accepted for another chain or version", GARBAGE_WEIGHT)
+                raise PeerFault("the peer's welcome names another chain or protocol version", GARBAGE_WEIGHT)
             return True
         if answer.verdict == Verdict.DUPLICATE:
             self.duplicates += 1

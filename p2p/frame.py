@@ -124,7 +124,7 @@ def check_limits(limits: Mapping[int, int]) -> dict[int, int]:
     """Validate and copy the body size limits by message kind. Raises ValueError for an impossible one."""
     for kind, limit in limits.items():
         if not 0 <= kind <= KIND_MAX:
-            raise ValueError(f"a kind is 0 to {KIND_MAX}, not {kind}")
+            raise ValueError(f"a message kind must be between 0 and {KIND_MAX}, not {kind}")
         if not 0 <= limit <= MESSAGE_BYTES_MAX:
             raise ValueError(
                 f"the limit of kind {kind} is {limit} bytes; possible are 0 to {MESSAGE_BYTES_MAX}"

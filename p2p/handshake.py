@@ -62,7 +62,7 @@ def read_hello(raw: bytes) -> Hello:
     try:
         return codec.decode(raw, Hello, HELLO_BYTES_MAX)
     except Refused as refusal:
-        raise PeerFault(f"no hello: {refusal.code}", GARBAGE_WEIGHT) from None
+        raise PeerFault(f"cannot decode the peer's hello: {refusal.code}", GARBAGE_WEIGHT) from None
 
 
 def read_welcome(raw: bytes) -> Welcome:
@@ -70,7 +70,7 @@ def read_welcome(raw: bytes) -> Welcome:
     try:
         return codec.decode(raw, Welcome, HELLO_BYTES_MAX)
     except Refused as refusal:
-        raise PeerFault(f"no welcome: {refusal.code}", GARBAGE_WEIGHT) from None
+        raise PeerFault(f"cannot decode the peer's welcome: {refusal.code}", GARBAGE_WEIGHT) from None
 
 
 def judge(greeting: Hello, chain_id: bytes) -> Verdict:

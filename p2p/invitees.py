@@ -42,7 +42,7 @@ class InviteeGate:
         """Replace the accepted invitee keys. Raises ValueError for too many keys or a malformed one."""
         if len(keys) > VISITORS_MAX or any(len(key) != KEY_BYTES for key in keys):
             raise ValueError(
-                f"{len(keys)} visitors; the limit is {VISITORS_MAX}, and their keys have {KEY_BYTES} bytes"
+                f"got {len(keys)} invitee keys; expected at most {VISITORS_MAX}, each of {KEY_BYTES} bytes"
             )
         self.keys = frozenset(keys)
         self._attend = attend

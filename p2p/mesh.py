@@ -78,7 +78,7 @@ class Mesh:
             raise ValueError(f"a chain id has {CHAIN_ID_BYTES} bytes, not {len(chain_id)}")
         if sanitise_about(about) != about:
             raise ValueError(
-                f"{len(about)} characters about this node; {ABOUT_CHARS_MAX} of ASCII are the limit"
+                f"the node description has {len(about)} characters; it must be at most {ABOUT_CHARS_MAX} of ASCII"
             )
         self.key = key.public
         self.about = about
@@ -176,7 +176,7 @@ class Mesh:
     def _message(self, kind: int, body: bytes) -> Message:
         limit = self._limits.get(kind)
         if limit is None or not 0 <= kind <= KIND_MAX:
-            raise ValueError(f"kind {kind} is not among this mesh's limits")
+            raise ValueError(f"message kind {kind} has no size limit configured in this mesh")
         if len(body) > limit:
             raise ValueError(f"a body of {len(body)} bytes; the limit of kind {kind} is {limit}")
         return Message(kind, body)
@@ -189,7 +189,7 @@ class Mesh:
     # Status
 
     def connected(self) -> frozenset[bytes]:
-        """The keys of the peers whose two lanes are both open."""
+        """The keys of the peers whose two channels are both open."""
         return frozenset(key for key, peer in self._peers.items() if peer.connected)
 
     def peers(self) -> list[PeerStatus]:
@@ -295,10 +295,13 @@ class Mesh:
             except PeerFault as fault:
                 self.fault(peer.key, fault)
             except Refused as refusal:
-                self.fault(peer.key, PeerFault(f"refused: {refusal.code}", REFUSED_WEIGHT))
+                self.fault(
+                    peer.key,
+                    PeerFault(f"this node rejected the peer's message: {refusal.code}", REFUSED_WEIGHT),
+                )
 
     async def _keep(self, peer: Peer, port: Port) -> None:
-        """Keep one lane connected, from this side."""
+        """Keep one channel connected by dialling the peer."""
         loop = asyncio.get_running_loop()
         redial, failures = self.policy.redial, 0
         context = self._credentials.client_context(peer.key)

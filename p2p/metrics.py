@@ -42,7 +42,7 @@ class MeshMetrics:
     bans: int = 0
 
     def lane(self, lane: Lane) -> LaneMetrics:
-        """The counters of one lane."""
+        """Return the counters of one channel."""
         return self.votes if lane is Lane.VOTES else self.bulk
 
 
@@ -53,7 +53,7 @@ class PeerStatus:
     key: bytes
     address: Address | None
     connected: bool
-    """Both lanes are open."""
+    """Both channels are open."""
     about: str
     """The capability string that the peer last advertised, or an empty string."""
     connected_s: float

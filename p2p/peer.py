@@ -29,7 +29,7 @@ from consilium.p2p.score import Score
 from consilium.runtime.rate_limit import RateLimiter
 
 BURST_MESSAGES: Final = 256
-"""An idle lane may deliver this many messages at once, such as the votes of many heights after a pause."""
+"""An idle channel may deliver this many messages at once, such as the votes of many heights after a pause."""
 FRAMES_PER_TURN_MAX: Final = 32
 """The number of frames read before yielding to the event loop."""
 
@@ -270,7 +270,7 @@ class Peer:
 
     @property
     def connected(self) -> bool:
-        """Whether both lanes are open."""
+        """Whether both channels are open."""
         return all(port.link is not None for port in self.ports)
 
     def wake(self) -> None:

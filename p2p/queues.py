@@ -37,7 +37,7 @@ class Outbox:
         return len(self._queue)
 
     def put(self, message: Message) -> bool:
-        """Queue a message. False when the lane refuses it."""
+        """Queue a message. Return False if the channel rejects it."""
         size = len(message.body)
         if size > self._bytes_max:
             self._metrics.refused += 1

@@ -97,9 +97,9 @@ def certificate_key(certificate: bytes) -> bytes:
     try:
         key = x509.load_der_x509_certificate(certificate).public_key()
     except (ValueError, UnsupportedAlgorithm):
-        raise PeerFault("a certificate that does not parse") from None
+        raise PeerFault("cannot parse the peer's certificate") from None
     if not isinstance(key, Ed25519PublicKey):
-        raise PeerFault("a certificate whose key is not Ed25519")
+        raise PeerFault("the key in the peer's certificate is not Ed25519")
     return key.public_bytes(Encoding.Raw, PublicFormat.Raw)
 
 

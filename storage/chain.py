@@ -171,7 +171,7 @@ class ChainStore:
 
     @property
     def tip(self) -> Tip:
-        """The last committed height."""
+        """The last committed block's height and hash, and the roots that result from it."""
         return self._tip
 
     def block(self, height: int) -> Block:
@@ -323,7 +323,7 @@ class ChainStore:
         return read_events_of(self._store, subject, after, limit)
 
     def close(self) -> None:
-        """Close the store below."""
+        """Close the underlying key-value store."""
         self._store.close()
 
     # --- internals ----------------------------------------------------------------------------------------------------

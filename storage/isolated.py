@@ -24,7 +24,7 @@ class IsolatedStore:
         """The first disk failure, or an empty string."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value under `key`, or None. Raises Refused `vault.unavailable`, and StoreFailed where it is damaged."""
+        """Return the value of `key`, or None. Raises Refused `vault.unavailable`, or StoreFailed if it is damaged."""
         with self._told(damage=not self._has_copies):
             return self._store.get(key)
 

@@ -49,7 +49,7 @@ class KeyFilter:
         self.upto = b""
 
     def lacks(self, path: bytes) -> bool:
-        """Whether the state certainly has no such key."""
+        """Return whether the key is certainly absent from the state."""
         if path >= self.upto:  # Check this first, because the writer adds keys before it advances `upto`.
             return False
         low, high, number = _PLACE.unpack(path)

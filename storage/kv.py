@@ -208,7 +208,7 @@ class MemoryKV(_MemoryReader):
 
     @property
     def unsynced_writes(self) -> int:
-        """How many batches a crash may lose."""
+        """The number of unsynced write batches, which a crash may lose."""
         return len(self._unsynced)
 
     def close(self) -> None:

@@ -44,7 +44,7 @@ class _Fragment(NamedTuple):
 
     @property
     def begins(self) -> bool:
-        """Whether it is the first of its record."""
+        """Whether this fragment starts a log record."""
         return self.kind in _FIRST
 
 

@@ -128,7 +128,7 @@ def _side_by_side(store: KeyValueReader, first: int) -> Iterator[Batch]:
         try:
             event = codec.decode(row, Event, STORED_EVENT_BYTES_MAX)
         except Refused as refusal:
-            raise Refused("store.corrupt", f"an event at height {height}: {refusal}") from None
+            raise Refused("store.corrupt", f"cannot decode an event at height {height}: {refusal}") from None
         events.append(event)
         writes.append((key, None))
         for subject in event.subjects:
@@ -169,7 +169,7 @@ def _in_place(store: KeyValueReader, first: int) -> Iterator[Batch]:
         try:
             old = codec.decode(raw, OldTip, TIP_BYTES_MAX)
         except Refused as refusal:
-            raise Refused("store.corrupt", f"the tip: {refusal}") from None
+            raise Refused("store.corrupt", f"cannot decode the chain tip: {refusal}") from None
         fields = {name: getattr(old, name) for name in Tip.__struct_fields__}
         writes: list[Write] = [(schema.TIP, codec.encode(Tip(**fields)))]
         root = None
@@ -196,7 +196,10 @@ def _taken_over(store: KeyValueReader, prefix: bytes, version: int, writes: list
     node = store.get(schema.OLD_NODE + version.to_bytes(8, "big") + place)
     count = int.from_bytes(node[1:3], "big").bit_count() if node else 0
     if not node or (node[0] and len(node) != 3 + 41 * count):
-        raise Refused("store.corrupt", f"a node of the trie at {place.hex()}, written at height {version}")
+        raise Refused(
+            "store.corrupt",
+            f"the trie node at {place.hex()}, written at height {version}, is missing or malformed",
+        )
     if node[0] == 0:
         return False
     below, at = 0, 3 + 32 * count

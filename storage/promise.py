@@ -153,7 +153,10 @@ class PromiseStore:
     def keep(self, name: bytes, proposal: bytes) -> None:
         """Durably store a proposal. Raises Refused `promise.oversized`, or InvariantBroken if the disk fails."""
         if len(proposal) > PROPOSAL_BYTES_MAX or len(name) != 32:
-            raise Refused("promise.oversized", f"a proposal of {len(proposal)} bytes")
+            raise Refused(
+                "promise.oversized",
+                f"the proposal of {len(proposal)} bytes is too large, or its hash is not 32 bytes",
+            )
         with self._lock:
             if self.holds(name):
                 return
@@ -305,7 +308,7 @@ class PromiseStore:
 
 def _check_named(named: Sequence[bytes], held: object) -> None:
     if len(named) > NAMED_MAX or any(name not in held for name in named):  # type: ignore[operator]
-        raise InvariantBroken("cannot save votes that reference a proposal which is not kept")
+        raise InvariantBroken("the votes reference too many proposals, or one that is not stored")
 
 
 def _file_names() -> list[str]:

@@ -21,7 +21,7 @@ PRUNE_HEIGHTS_MAX: Final = 256
 
 
 def lowest_kept(store: KeyValueReader) -> int:
-    """The lowest height above genesis that is kept whole."""
+    """Return the lowest height above genesis that has not been pruned."""
     raw = store.get(schema.LOWEST)
     return 1 if raw is None else int.from_bytes(raw, "big")
 

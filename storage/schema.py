@@ -119,7 +119,7 @@ OWN_READING_OF: Final = b"M"  # patient:16 + number:u64 -> sequence:u64 of the l
 
 
 def at_height(kind: bytes, height: int) -> bytes:
-    """The key of what a kind keeps once per height."""
+    """Return the database key for a height, under the key prefix `kind`."""
     return kind + height.to_bytes(8, "big")
 
 
@@ -129,74 +129,74 @@ def height_in(key: bytes) -> int:
 
 
 def batch_key(height: int, place: int) -> bytes:
-    """The batch at a place of a block."""
+    """Return the database key of the batch at index `place` in a block."""
     return BATCH + height.to_bytes(8, "big") + place.to_bytes(2, "big")
 
 
 def event_key(height: int, index: int) -> bytes:
-    """The row of events that begins with this index of a height."""
+    """Return the database key of the row of a block's events that starts at `index`."""
     return EVENT + height.to_bytes(8, "big") + index.to_bytes(4, "big")
 
 
 def subject_key(subject: bytes, height: int) -> bytes:
-    """The row that leads from a subject (16 bytes) to its events at a height."""
+    """Return the database key of the index entry for a 16-byte subject's events at a height."""
     return SUBJECT + subject + height.to_bytes(8, "big")
 
 
 def piece_key(stream: bytes, number: int) -> bytes:
-    """A piece of an envelope that came as a stream."""
+    """Return the database key of one chunk of a streamed envelope."""
     return PIECE + stream + number.to_bytes(4, "big")
 
 
 def share_key(compartment: bytes, epoch: int) -> bytes:
-    """The share of one epoch of a compartment."""
+    """Return the database key of the key share for one epoch of a compartment."""
     return SHARE + compartment + epoch.to_bytes(8, "big")
 
 
 def release_key(transaction: bytes, operation: int, verdict: int) -> bytes:
-    """What was released on one verdict of a decision."""
+    """Return the database key of the release record for one verdict of an access decision."""
     return RELEASED + transaction + operation.to_bytes(2, "big") + verdict.to_bytes(2, "big")
 
 
 def history_key(position: NodePosition) -> bytes:
-    """A perfect subtree over the headers."""
+    """Return the database key of a perfect subtree in the Merkle tree of block headers."""
     return HISTORY + position.level.to_bytes(1, "big") + position.number.to_bytes(8, "big")
 
 
 def format_bytes(number: int) -> bytes:
-    """The value under FORMAT."""
+    """Encode a format version as the value of the FORMAT key."""
     return number.to_bytes(4, "big")
 
 
 class PartRow(NamedTuple):
-    """A part of the state that is here, and how many keys it has."""
+    """A downloaded subtree of the state and its number of keys."""
 
     subtree: NodeRef
     keys: int
 
 
 def part_row(row: PartRow) -> bytes:
-    """The value under SYNC_PART."""
+    """Encode a downloaded subtree as the value of a SYNC_PART key."""
     return root_row(row.subtree) + row.keys.to_bytes(8, "big")
 
 
 def part_of(raw: bytes) -> PartRow:
-    """Read back what `part_row` made."""
+    """Decode the output of `part_row`."""
     return PartRow(NodeRef(raw[:32], bool(raw[32])), int.from_bytes(raw[33:41], "big"))
 
 
 def root_row(root: NodeRef | None) -> bytes:
-    """The value under ROOT."""
+    """Encode the trie's root as the value of a ROOT key."""
     return b"" if root is None else root.hash + bytes((root.branch,))
 
 
 def root_of(row: bytes) -> NodeRef | None:
-    """Read back what `root_row` made."""
+    """Decode the output of `root_row`."""
     return NodeRef(row[:32], bool(row[32])) if row else None
 
 
 def state_row(key: bytes, value: bytes) -> bytes:
-    """The value under STATE."""
+    """Encode a state entry as the value of a STATE key."""
     return bytes((len(key),)) + key + value
 
 
@@ -212,7 +212,7 @@ def check_format(store: KeyValueReader, known: int, key: bytes = FORMAT) -> None
     """
     raw = store.get(key)
     if raw is None or len(raw) != 4:
-        raise Refused("store.corrupt", "the store does not say which format it has")
+        raise Refused("store.corrupt", "the store's format version is missing or malformed")
     found = int.from_bytes(raw, "big")
     if found > known:
         raise Refused("store.newer_format", f"the store has format {found}; this program knows {known}")

@@ -33,5 +33,5 @@ def scrub(store: KeyValue, kinds: Sequence[bytes]) -> bool:
 
 
 def unscrubbed(store: KeyValue) -> bool:
-    """Whether something was deleted that may still be in the files."""
+    """Return whether deleted data may still be present in the database files."""
     return any(True for _ in store.iterate(schema.DELETED, limit=1))

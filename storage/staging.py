@@ -82,7 +82,7 @@ class Staging:
         return row is not None and schema.part_of(row).subtree.hash == expected
 
     def get(self, key: bytes) -> bytes | None:
-        """A value of the state, as far as it is here."""
+        """Return a state value, or None if it is absent or not yet downloaded."""
         row = self._store.get(schema.STATE + key_hash(key))
         return None if row is None else schema.state_of(row)[1]
 
@@ -152,7 +152,7 @@ class Staging:
         return None
 
     def put_run(self, blocks: Sequence[Block]) -> None:
-        """Store a verified ascending run of blocks that ends with the wanted one."""
+        """Store consecutive verified blocks, in ascending order, that end with the highest missing block."""
         writes: list[Write] = []
         for block in blocks:
             header = block.header
@@ -168,7 +168,7 @@ class Staging:
         self._store.write(writes, sync=False)
 
     def block(self, height: int) -> Block:
-        """A block that is here."""
+        """Return a downloaded block, or genesis. Raises InvariantBroken if the block is missing."""
         if height == 0:
             return self._genesis
         raw = self._store.get(schema.at_height(schema.BLOCK, height))
@@ -177,7 +177,7 @@ class Staging:
         return codec.decode(raw, Block, BLOCK_BYTES_MAX)
 
     def contains(self, block_hash: bytes, certified: Certified) -> bool:
-        """Whether a header is the certified one or below it."""
+        """Return whether a header is the snapshot's certified header or one of its ancestors."""
         known = self._store.get(schema.HEIGHT_OF + block_hash) is not None
         return known or block_hash in (certified.header.hash, self._genesis.hash)
 

@@ -57,7 +57,7 @@ class _Sorted(NamedTuple):
 
 
 class StateStore:
-    """The state's part of the chain's store. One thread applies blocks; any may read."""
+    """Stores the ledger state in the chain's database. One thread applies blocks, and any thread may read."""
 
     def __init__(
         self,
@@ -92,11 +92,11 @@ class StateStore:
 
     @property
     def root(self) -> NodeRef | None:
-        """The trie's root after the tip; None while the state is empty."""
+        """The root of the current state trie, or None if the state is empty."""
         return self._trie.root
 
     def get(self, key: bytes) -> bytes | None:
-        """The value under `key` after the tip."""
+        """Return the current value of `key`, or None."""
         path = KEY_TAG.digest_of(key)
         return None if self._known.lacks(path) else self._stored(path, key)
 

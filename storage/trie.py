@@ -108,7 +108,7 @@ class TrieStore:
         return node if sha256(node).digest() == expected else None
 
     def writes(self, height: int, update: TrieUpdate) -> list[Write]:
-        """What a height writes of the trie, to be part of its batch."""
+        """Return the trie's writes for a height, to include in that height's write batch."""
         due, head = self.waiting.due(height, update.branches), len(BRANCH_HEAD)
         writes: list[Write] = [
             (schema.BRANCH + key, None if (node := due[key]) is None else node[head:]) for key in sorted(due)
@@ -295,7 +295,7 @@ def _children_in(source: KeyValueReader, key: bytes) -> list[tuple[int, NodeRef]
 
 
 def _bounds(key: bytes) -> tuple[bytes, bytes]:
-    """The least and the greatest path below a place."""
+    """Return the lowest and highest key hash under a trie position."""
     packed = key[1:]
     last = packed[:-1] + bytes((packed[-1] | 15,)) if key[0] & 1 else packed
     return packed.ljust(32, b"\x00"), last.ljust(32, b"\xff")

@@ -60,7 +60,7 @@ def reached(executor: Executor, key: bytes, connected: frozenset[bytes]) -> int:
 
 
 def absent(executor: Executor, key: bytes, connected: frozenset[bytes], names: Mapping[bytes, str]) -> str:
-    """Which validators are not connected, by the names of their institutions as far as these are known."""
+    """Return a phrase that lists the disconnected validators, by institution name if it is known."""
     away = [one for one in executor.context.validators.keys if one != key and one not in connected]
     told = [names.get(one) or f"node {one.hex()[:UNNAMED_CHARS]}…" for one in away]
     if len(told) > NAMED_MAX:

@@ -119,7 +119,10 @@ class _View:
         return self.get(key)
 
     def records_in(self, patient: bytes, compartment: bytes) -> Iterable[bytes]:
-        raise Refused("custodian.unlisted", f"compartment {compartment.hex()}")
+        raise Refused(
+            "custodian.unlisted",
+            f"a custodian without a node cannot list the records of compartment {compartment.hex()}",
+        )
 
 
 class ReceiptCustodian:
@@ -177,7 +180,7 @@ class ReceiptCustodian:
                     return asked.result(max(0.0, until_s - loop.time()))
                 except TimeoutError:
                     asked.cancel()
-                    raise Refused("rpc.timeout", "no node proved the entries of state in time") from None
+                    raise Refused("rpc.timeout", "no node returned the state proofs in time") from None
 
             custodian = self._build(_View(header, fetch, agreed_ms))
             return await in_vault_thread(
@@ -271,7 +274,7 @@ class ReceiptCustodian:
                     raw = await node.state_receipt(key, at.height - 1, self._since)
                 header, value = self._proved(raw, key)
             except TimeoutError:
-                last = Refused("rpc.timeout", f"a node proved no entry of state within {NODE_TIMEOUT_S:g} s")
+                last = Refused("rpc.timeout", f"a node returned no state proof within {NODE_TIMEOUT_S:g} s")
             except Refused as refusal:
                 last = refusal
             else:

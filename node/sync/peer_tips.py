@@ -117,7 +117,7 @@ class PeerTips:
         return chosen
 
     def observers_before(self) -> int:
-        """How many connected observers come before this one, in the order of keys."""
+        """Return the number of connected observers whose keys sort before this node's key."""
         own = self._observer or b""
         return sum(1 for key in self._connected() if self._is_observer(key) and key < own)
 

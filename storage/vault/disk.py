@@ -286,7 +286,7 @@ class Vault:
     def _gone(self, digest: bytes) -> Refused:
         """Return the error for a missing chunk, which was deleted, replaced during the read, or lost by the disk."""
         code = "vault.deleted" if self.erased(digest) else "vault.damaged"
-        return Refused(code, f"a piece of {digest.hex()[:16]} is not there (any more)")
+        return Refused(code, f"a chunk of envelope {digest.hex()[:16]} is missing")
 
     # --- internals ----------------------------------------------------------------------------------------------------
 

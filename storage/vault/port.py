@@ -70,7 +70,7 @@ class EnvelopeStore(Protocol):
         ...
 
     def receive(self, digest: bytes) -> Incoming:
-        """Take in an envelope of any length, in pieces. Raises Refused `vault.deleted`."""
+        """Receive an envelope of any length in chunks. Raises Refused `vault.deleted`."""
         ...
 
     def resume(self, digest: bytes) -> Incoming:
@@ -103,11 +103,11 @@ class EnvelopeStore(Protocol):
         ...
 
     def size(self, digest: bytes) -> int | None:
-        """How long the envelope is, where it is here."""
+        """Return the envelope's size in bytes, if this store has it."""
         ...
 
     def has(self, digest: bytes) -> bool:
-        """Whether the envelope is here."""
+        """Return whether this store has the envelope."""
         ...
 
     def erase(self, digests: Sequence[bytes]) -> int:
@@ -119,7 +119,7 @@ class EnvelopeStore(Protocol):
         ...
 
     def erased(self, digest: bytes) -> bool:
-        """Whether the digest was erased here."""
+        """Return whether this store has erased the envelope with this digest."""
         ...
 
     def scrub(self) -> bool:
@@ -148,7 +148,10 @@ def checked_envelopes(
         raise Refused("vault.oversized", f"one call keeps at most {PUT_BYTES_MAX} bytes")
     for digest, envelope in envelopes:
         if len(envelope) > ENVELOPE_BYTES_MAX:
-            raise Refused("vault.oversized", f"an envelope of {len(envelope)} bytes")
+            raise Refused(
+                "vault.oversized",
+                f"the envelope has {len(envelope)} bytes; the limit is {ENVELOPE_BYTES_MAX}",
+            )
         if digest_of(envelope) != digest:
             raise Refused("vault.damaged", f"the bytes given for {digest.hex()[:16]} have another digest")
     return given
@@ -170,7 +173,7 @@ def is_whole(store: EnvelopeStore, digest: bytes) -> bool:
 
 
 def check_all(store: EnvelopeStore, progress: Callable[[int], None] = lambda done: None) -> list[bytes]:
-    """Read every envelope. Returns the digests of those that are damaged. Takes long."""
+    """Read every envelope, and return the digests of the damaged ones. This is slow."""
     bad: list[bytes] = []
     after, done = b"", 0
     while page := store.digests(after):

@@ -279,7 +279,7 @@ class S3Vault:
             yield piece
         if seen < size:
             code = "vault.deleted" if self.erased(digest) else "vault.damaged"
-            raise Refused(code, f"the object {digest.hex()[:16]} is not there (any more), or not whole")
+            raise Refused(code, f"the object {digest.hex()[:16]} is missing or incomplete")
 
     def require_whole(self, digest: bytes, size: int) -> None:
         """Read back an object whose upload the bucket no longer knows, to check that it completed.
@@ -331,7 +331,7 @@ class _Uploading:
     def write(self, piece: bytes) -> None:
         self._size += len(piece)
         if self._size > STREAM_BYTES_MAX:
-            raise Refused("vault.oversized", f"more than {STREAM_BYTES_MAX} bytes")
+            raise Refused("vault.oversized", f"the envelope has more than {STREAM_BYTES_MAX} bytes")
         self._hasher.update(piece)
         self._buffer += piece
         while len(self._buffer) > PART_BYTES:

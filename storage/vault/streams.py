@@ -49,7 +49,7 @@ class Receiving:
     def write(self, piece: bytes) -> None:
         self._size += len(piece)
         if self._size > STREAM_BYTES_MAX:
-            raise Refused("vault.oversized", f"more than {STREAM_BYTES_MAX} bytes")
+            raise Refused("vault.oversized", f"the envelope has more than {STREAM_BYTES_MAX} bytes")
         self._hasher.update(piece)
         self._buffer += piece
         while len(self._buffer) >= PIECE_BYTES:

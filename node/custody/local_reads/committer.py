@@ -74,7 +74,7 @@ class ReadingsCommitter:
             await asyncio.sleep(LOOK_S)
 
     async def look(self) -> None:
-        """Commit the entries that are due, and report the backlog."""
+        """Commit a batch of local access log entries to the ledger if one is due, and report the backlog."""
         known, batch = await asyncio.to_thread(self._due)
         self._say(self._owing(batch))
         if not batch or self._owed.waits_for_rules or not self._is_time(batch):

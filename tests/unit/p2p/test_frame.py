@@ -180,8 +180,8 @@ def test_a_promise_beyond_the_limit_is_refused_before_it_is_kept() -> None:
 @pytest.mark.parametrize(
     ("limits", "wrong"),
     [
-        ({256: 1}, "a kind is"),
-        ({-1: 1}, "a kind is"),
+        ({256: 1}, "a message kind must be"),
+        ({-1: 1}, "a message kind must be"),
         ({1: -1}, "limit of kind 1"),
         ({1: MESSAGE_BYTES_MAX + 1}, "limit"),
     ],
