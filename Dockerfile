@@ -1,4 +1,4 @@
-# One image for every role: a validator, an observer, the one-shot that founds a cluster.
+# One image for every role: validator, observer, and the one-off job that creates a cluster.
 #
 #   docker build -t consilium .
 #   docker run --rm consilium --help
@@ -8,13 +8,13 @@
 ARG BASE=docker.io/library/python:3.13-slim-bookworm
 
 FROM ${BASE} AS build
-# Who signs what the packages come from, where a proxy does: files that are there while it builds, and not kept.
+# Extra CA certificates for a package proxy. They are available during the build, and are not kept in the image.
 ARG PIP_CERT
 ARG NODE_EXTRA_CA_CERTS
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_NO_INPUT=1
 WORKDIR /source
 COPY requirements/image.lock requirements/build.lock requirements/
-# Nothing is resolved here: exactly the files whose hashes the locks name. The client for object stores is among them.
+# Install exactly the files that the locks pin by hash, including the S3 client.
 RUN python3 -m venv /opt/consilium \
  && /opt/consilium/bin/pip install --require-hashes -r requirements/image.lock \
  && python3 -m venv /opt/build \

@@ -1,9 +1,9 @@
-# Four institutions, a container each. `docker compose up --build` founds the network once and starts it.
+# Four institutions, one container each. `docker compose up --build` creates the network once and starts it.
 #
-# The volume stands for four disks: each node mounts the whole of it here, only so that one command can prepare it. In
-# a real network every institution runs `consilium node init` on its own machine, and no private key travels.
+# All nodes mount one volume, only so that one command can prepare it. In a real network, every institution runs
+# `consilium node init` on its own machine, and no private key leaves that machine.
 #
-# Each node listens in its container at 7100 for nodes and at 7200 for its RPC; the hosts' ports below lead to the latter.
+# In its container, each node listens on 7100 for peers and on 7200 for RPC. The published ports lead to the RPC.
 
 name: consilium
 
@@ -22,7 +22,7 @@ x-node: &node
     founding: { condition: service_completed_successfully }
 
 services:
-  # Runs once: keys, genesis and a folder per node. Finds them there the next time, and leaves them alone.
+  # Runs once to create the keys, the genesis file and the nodes' folders. It leaves existing ones unchanged.
   founding:
     build: .
     image: consilium
@@ -54,7 +54,7 @@ services:
     command: ["node", "start", "/var/lib/consilium/cluster/node-3"]
     ports: ["127.0.0.1:7203:7200"]
 
-  # The FHIR endpoint of the first institution, beside its node: `docker compose --profile fhir up`.
+  # The FHIR endpoint of the first institution: `docker compose --profile fhir up`.
   fhir-0:
     <<: *node
     profiles: ["fhir"]

@@ -1,4 +1,4 @@
-# Sourced by every script beside it: leaves a ready virtual environment first on PATH.
+# Sourced by every script in this folder. It puts an up-to-date virtual environment first on PATH.
 #
 # Needs nothing but a Python from 3.11 to 3.14. Finds one, and lets _environment.py build the environment from the hashed
 # lock, which it skips in a few milliseconds when nothing has changed.
@@ -22,8 +22,8 @@ sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14) or bool(sysconfig.get_co
 ' >/dev/null 2>&1 && "$1" -I -c 'import ensurepip, ssl, venv' >/dev/null 2>&1
 }
 
-# Every Python that might fit, the user's own choice first. A pyenv shim may stand for a version that is not selected:
-# each candidate is run before it is believed.
+# List the candidate interpreters, the user's choice first. A pyenv shim may refer to a version that is not selected, so
+# each candidate is tested before it is used.
 _python_candidates() {
   if [ -n "${CONSILIUM_PYTHON:-}" ]; then
     echo "$CONSILIUM_PYTHON"

@@ -1,6 +1,6 @@
 # One institution's node, from the image `consilium` (`scripts/image`, or `docker build -t consilium .` at the project's top).
 #
-# Once, beside this file, with what the other institutions sent:
+# Run these commands once in this folder, with the files that the other institutions sent:
 #
 #   docker compose run --rm consilium node init /var/lib/consilium/node \
 #     --name 'St. Anna' --address node.st-anna.example:7100 --generate-passphrase
@@ -30,7 +30,7 @@ services:
     command: ["node", "start", "/var/lib/consilium/node"]
     environment:
       CONSILIUM_P2P_PORT: "7100"
-      # Within the container. Who gets there, `ports` decides.
+      # This applies inside the container. `ports` controls access from outside.
       CONSILIUM_RPC_HOST: "::"
       CONSILIUM_RPC_PORT: "7200"
     ports:
@@ -44,7 +44,7 @@ services:
     <<: *program
     profiles: ["fhir"]
     command: ["gateway", "start", "/var/lib/consilium/node"]
-    # It calls the node as a program of the same machine.
+    # It connects to the node as a local client.
     network_mode: "service:consilium"
     depends_on: ["consilium"]
     environment:

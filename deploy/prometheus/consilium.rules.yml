@@ -1,5 +1,5 @@
-# What a person should look at, of a node that Prometheus asks as the job `consilium`. Each remedy names the page of the
-# project's docs that has more. `page` is for whoever must be woken, `ticket` for the next working day.
+# Alerts for a node that Prometheus scrapes as the job `consilium`. Each alert names the documentation page with more
+# detail. Severity `page` needs immediate attention, and `ticket` can wait until the next working day.
 
 groups:
   - name: consilium
@@ -10,7 +10,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          remedy: "Read the last lines of its log: `error:` names the cause, `what to do:` the way back. Then `consilium doctor DIR`."
+          remedy: "Read the end of its log: `error:` gives the cause, and `what to do:` the remedy. Then run `consilium doctor DIR`."
           page: docs/guides/operators/running.md#when-a-node-does-not-start
 
       - alert: ConsiliumChainStands
@@ -19,7 +19,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} has seen no block for minutes, though an idle network makes one every half minute"
-          remedy: "`consilium node status DIR` begins with whom the chain waits for: call these institutions. Restart no node."
+          remedy: "`consilium node status DIR` names the institutions that the chain is waiting for. Contact them. Do not restart any node."
           page: docs/guides/operators/running.md#health-checks
 
       - alert: ConsiliumNotCurrent
@@ -28,7 +28,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} is cut off or behind, and releases no records"
-          remedy: "`consilium doctor DIR` asks each of the other nodes. While the node catches up, leave it alone."
+          remedy: "`consilium doctor DIR` checks the connection to each peer. If the node is catching up, let it finish."
           page: docs/guides/operators/running.md#diagnose-problems
 
       - alert: ConsiliumPeersLost
@@ -36,8 +36,8 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} reaches {{ $value }} nodes, and reached more within a day"
-          remedy: "`consilium top DIR` shows who is away: ask that institution. If all are, look at this machine's own network."
+          summary: "{{ $labels.instance }} is connected to {{ $value }} nodes, fewer than earlier in the last day"
+          remedy: "`consilium top DIR` shows which peers are offline. Contact them. If all are offline, check this machine's network."
           page: docs/guides/operators/running.md#diagnose-problems
 
       - alert: ConsiliumDiskNearlyFull
@@ -46,7 +46,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "A disk of {{ $labels.instance }} is nearly full, or cannot be written to"
-          remedy: "`consilium node status DIR` says which. Make room, before the node ends with `store.full`."
+          remedy: "`consilium node status DIR` names the disk. Free some space before the node stops with `store.full`."
           page: docs/guides/operators/running.md#when-a-node-does-not-start
 
       - alert: ConsiliumDiskFullInDays
@@ -54,8 +54,8 @@ groups:
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full within three days if it goes on like this"
-          remedy: "Give it more room, or keep fewer blocks (`keep_blocks` in `[storage]`)."
+          summary: "The disk of {{ $labels.instance }} will be full within three days at the current rate"
+          remedy: "Enlarge the disk, or keep fewer blocks (`keep_blocks` in `[storage]`)."
           page: docs/reference/configuration.md#storage
 
       - alert: ConsiliumDiskSlow
@@ -63,8 +63,8 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes long to keep what the node writes ({{ $labels.store }})"
-          remedy: "Each vote waits for it. Take away what else writes there, or give the node a disk of its own."
+          summary: "Disk syncs of {{ $labels.instance }} are slow ({{ $labels.store }})"
+          remedy: "Every vote waits for a sync. Move other writers off this disk, or give the node its own disk."
           page: docs/guides/operators/running.md#diagnose-problems
 
       - alert: ConsiliumPartsFailing
@@ -72,7 +72,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} parts of {{ $labels.instance }} do not work"
+          summary: "{{ $value }} components of {{ $labels.instance }} are failing"
           remedy: "`failing` in `consilium node status DIR` names them, with the reason."
           page: docs/guides/operators/running.md#component-failures
 
@@ -81,7 +81,7 @@ groups:
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "A certificate, credential or vote of {{ $labels.instance }} ends soon"
+          summary: "A certificate, credential or vote of {{ $labels.instance }} expires soon"
           remedy: "`consilium doctor DIR` names it, and says what to do."
           page: docs/guides/operators/running.md#rotate-keys-and-certificates
 
@@ -91,7 +91,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The clock of {{ $labels.instance }} is {{ $value }} seconds ahead of most validators'"
-          remedy: "Set it, and let the machine keep it right, with chrony or systemd-timesyncd."
+          remedy: "Correct the clock, and keep it synchronised with chrony or systemd-timesyncd."
           page: docs/guides/operators/running.md#diagnose-problems
 
       - alert: ConsiliumRulesMissing
@@ -106,7 +106,7 @@ groups:
         expr: consilium_releases_untold_age_seconds > 600
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has released records, and the ledger has not heard of it for ten minutes"
+          summary: "{{ $labels.instance }} has released records, but has not reported this to the ledger for ten minutes"
           remedy: "See `releases.not_told` in the node's log."
           page: docs/reference/metrics.md
 
@@ -116,7 +116,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has not confirmed {{ $value }} erasures"
-          remedy: "See `vault.unavailable` and `erasure.not_attested` in the node's log: a backup that runs, a locked bucket, or no way to the ledger."
+          remedy: "See `vault.unavailable` and `erasure.not_attested` in the node's log. The cause may be a running backup, a locked bucket or a lost connection to the ledger."
           page: docs/concepts/erasure.md
 
       - alert: ConsiliumEmergencyReviewOverdue
@@ -132,16 +132,16 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has a log of readings that is damaged, or that the chain should know by now"
-          remedy: "See `readings.` and `summary.` in the node's log: the log is damaged, or the ledger hears nothing from here."
+          summary: "{{ $labels.instance }} has a local access log that is damaged, or overdue for anchoring on the chain"
+          remedy: "See `readings.` and `summary.` in the node's log. Either the log is damaged, or the node cannot submit transactions."
           page: docs/reference/metrics.md
 
       - alert: ConsiliumLogLinesLost
         expr: increase(consilium_log_lines_dropped_total[10m]) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "Lines of the log of {{ $labels.instance }} are lost"
-          remedy: "Nobody reads the pipe that it logs to, or the disk of the file is full."
+          summary: "{{ $labels.instance }} is dropping log lines"
+          remedy: "Check that a process is reading the node's log pipe, and that the log file's disk is not full."
           page: docs/guides/operators/running.md#logs-and-signals
 
       - alert: ConsiliumGatewayDown

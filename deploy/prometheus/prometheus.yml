@@ -1,4 +1,4 @@
-# Asks a node of this machine for its figures, and tells Alertmanager what a person should look at.
+# Scrapes a node on this machine, and sends alerts to Alertmanager.
 
 rule_files: [consilium.rules.yml]
 

@@ -6,7 +6,7 @@ image:
   pullPolicy: IfNotPresent
 pullSecrets: []
 
-# The disk of the node's folder, with its keys. Losing it costs the institution's shares of keys: have backups.
+# The volume for the node's folder and keys. If it is lost, so are the institution's key shares, so keep backups.
 storage:
   size: 50Gi
   # Empty: the cluster's default. It should be fast to sync: a vote waits for the disk.
@@ -18,7 +18,7 @@ passphrase:
   secret: ""
   key: passphrase
 
-# Where other nodes reach this one. They must get to port 7100 as it is: TLS ends in the node, and no proxy for HTTP can stand there.
+# The address at which peers reach this node. Port 7100 needs plain TCP: the node terminates TLS, so an HTTP proxy cannot work.
 peers:
   type: LoadBalancer
   port: 7100
@@ -31,7 +31,7 @@ rpc:
   # A Secret of the type kubernetes.io/tls. Empty: plain HTTP, for a proxy or an Ingress with a certificate.
   tlsSecret: ""
 
-# The FHIR endpoint, beside the node.
+# The FHIR endpoint, which runs in the node's pod.
 fhir:
   enabled: false
   # The address by which apps call it, such as https://fhir.st-anna.example/fhir.
@@ -40,8 +40,8 @@ fhir:
 # Further keys of the configuration: CONSILIUM_LOG_LEVEL: debug (docs/reference/configuration.md).
 environment: {}
 
-# How many pods a drained machine may take away. With 0 the drain waits until somebody has seen that the network's other
-# institutions are up, and says 1: no cluster knows how many of them agreement needs.
+# How many pods a node drain may evict. With 0, the drain waits until an operator has checked that the other institutions
+# are up and sets it to 1. Kubernetes cannot know how many of them consensus needs.
 disruptions: 0
 
 resources:

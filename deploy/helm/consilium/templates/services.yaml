@@ -8,7 +8,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.peers.type }}
-  # A node becomes ready by talking to the others: they must reach it before.
+  # Peers must reach the node before it is ready, because it needs them to become ready.
   publishNotReadyAddresses: true
   selector: {{- include "consilium.labels" . | nindent 4 }}
   ports:

@@ -4,7 +4,7 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "consilium.labels" . | nindent 4 }}
 spec:
-  # Never more: two nodes with one key contradict each other, and the network removes them.
+  # Never increase this: two nodes with one key cast conflicting votes, and the network removes them.
   replicas: 1
   serviceName: {{ .Release.Name }}-peers
   selector:
@@ -28,8 +28,8 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       initContainers:
-        # Here the node's folder is made, and later repaired: keys never leave its disk. Without the file `may-start` the pod
-        # waits, with the disk and without a node. So it does where a disk came back empty: a validator must not begin anew.
+        # Create and repair the node's folder in this container, so that keys never leave its disk. The pod waits until the file
+        # `may-start` exists. It also waits if the disk comes back empty, because a validator must not restart without its data.
         - name: folder
           {{- include "consilium.image" . | nindent 10 }}
           command:
@@ -84,7 +84,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # No readiness: while its node is away, it serves what the institution recorded itself.
+          # There is no readiness probe, because the endpoint serves the institution's own records while its node is down.
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts: {{- include "consilium.mounts" . | nindent 12 }}
         {{- end }}
