@@ -60,7 +60,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
 
 
 def adapters() -> dict[str, type[Adapter]]:
-    """The adapters of all applications that have one."""
+    """Return the replay adapters of all applications that have one."""
     names = [
         name
         for name in plugins.names()

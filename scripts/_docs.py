@@ -128,7 +128,7 @@ def pages() -> Iterator[Path]:
 
 
 def rewritten(text: str, path: Path) -> tuple[str, set[str]]:
-    """Return a file's text with regenerated tables, and the names of those tables. Raises Misplaced."""
+    """Return a file's text with regenerated tables, and the names of those tables. Raises InvalidMarker."""
     name = path.relative_to(ROOT)
     lines: list[str] = []
     shown: set[str] = set()

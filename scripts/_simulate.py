@@ -256,7 +256,7 @@ def main() -> int:
 
 
 def traces() -> int:
-    """Read "seed nodes" lines; print the trace of each."""
+    """Read lines of the form "seed nodes", run each schedule, and print its trace."""
     calm()
     for line in sys.stdin:
         seed, nodes = line.split()

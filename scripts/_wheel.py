@@ -22,12 +22,12 @@ SWITCH: Final = "CONSILIUM_PORTAL"
 
 
 def is_wanted() -> bool:
-    """Whether a wheel gets the portal."""
+    """Return whether the wheel should include the portal."""
     return os.environ.get(SWITCH, "1") != "0"
 
 
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
-    """What pip installs before it builds a wheel: Node too, for the portal."""
+    """Return the packages that pip must install to build a wheel, including Node.js for the portal."""
     return [*build_meta.get_requires_for_build_wheel(config_settings), *([NODE] if is_wanted() else [])]
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Derive what a search knows of FHIR R4 (4.0.1) from HL7's definitions (public domain, CC0).
+"""Derive the search parameter definitions of FHIR R4 (4.0.1) from HL7's definitions (public domain, CC0).
 
     scripts/derive_search_r4.py DEFINITIONS_DIR
 
@@ -82,7 +82,7 @@ Paths = dict[str, str]
 
 
 def main(folder: Path) -> None:
-    """Writes all three files."""
+    """Write the three generated search definition files."""
     compartment = _read(folder / "CompartmentDefinition-patient.json")
     types = {one["code"] for one in compartment["resource"] if one.get("param")} | {"Patient", *REFERRED_TO}
     rows = [
@@ -157,7 +157,7 @@ def _searched(parameter: dict[str, Any]) -> dict[str, Any]:
     compared = COMPARED[parameter["type"]]
     paths = {path: kind for path, kind in parameter["paths"].items() if kind in compared}
     if not paths:
-        raise ValueError(f"nothing to compare in {parameter}")
+        raise ValueError(f"no path has a comparable type in the search parameter {parameter}")
     return parameter | {"paths": paths}
 
 
@@ -183,7 +183,7 @@ def _compiled(expression: str, base: str) -> Paths:
     condition = _CONDITION.search(expression)
     form = _FORM.fullmatch(re.sub(r"^\((.*\))\)", r"\1", _CONDITION.sub("", expression)))
     if form is None:
-        raise ValueError(f"another form of expression: {expression}")
+        raise ValueError(f"unsupported FHIRPath expression: {expression}")
     _, *members = form["path"].split(".")
     ways = {"": base}
     for position, member in enumerate(members):
@@ -207,7 +207,7 @@ def _step(ways: Paths, member: str, chosen: str | None) -> Paths:
             ):
                 further[f"{path}.{name}".removeprefix(".")] = element.type
     if not further:
-        raise ValueError(f"no {member} in {sorted(set(ways.values()))}")
+        raise ValueError(f"no element {member} exists in the FHIR types {sorted(set(ways.values()))}")
     return further
 
 

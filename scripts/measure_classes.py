@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measure how well records are put into classes, and print the table of docs/concepts/classification.md.
+"""Measure the accuracy of sensitivity classification, and print the table of docs/concepts/classification.md.
 
     scripts/measure_classes.py          the table
     scripts/measure_classes.py --missed what it counts as missed, one a line
@@ -68,7 +68,7 @@ class Share:
 
     @property
     def total(self) -> int:
-        """All entries."""
+        """The number of entries that were counted."""
         return self.hits + len(self.others)
 
     @property
@@ -119,7 +119,7 @@ def unseen_names(part: str) -> Shares:
 
 
 def ordinary_entries(part: str) -> Share:
-    """The ordinary entries that stay general, allergies among them."""
+    """Measure how many non-sensitive entries, including allergies, are classified as general."""
     rows = [row for row in read_list(LISTS / "ordinary_entries.tsv") if row["part"] == part]
     share = Share()
     for row, names in zip(rows, _classes([_entry(row) for row in rows]), strict=True):
@@ -128,7 +128,7 @@ def ordinary_entries(part: str) -> Share:
 
 
 def codes_file() -> Path | None:
-    """The public lists with their names, if they are here."""
+    """Return the public code lists with their display names, if they are available locally."""
     folder = Path(os.environ.get("CONSILIUM_TEST_DATA") or PROJECT.parent / "shared" / "data")
     path = folder / "sensitivity" / "codes.tsv"
     return path if path.is_file() else None
@@ -162,7 +162,7 @@ def _resource(resource_type: str, name: str, system: str, code: str) -> dict[str
 
 
 def table() -> str:
-    """The table of docs/concepts/classification.md."""
+    """Generate the accuracy table of docs/concepts/classification.md."""
     alone, named = listed_codes(None), listed_codes(codes_file())
     unseen = {part: unseen_names(part) for part in PARTS}
     lines = [

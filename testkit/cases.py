@@ -145,9 +145,9 @@ class Adapter:
 
     @classmethod
     def lasts_ms(cls, step: Step) -> int | None:
-        """Return the exclusive end of the period in which a step of a large file has the same answer.
+        """Return the time (exclusive) until which this step can be delayed without changing its result.
 
-        The runner uses it to advance the clock less often. None means the step's own day.
+        For large cases, the runner uses it to advance the clock less often. None means the end of the step's day.
         """
         return None
 

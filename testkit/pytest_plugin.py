@@ -49,7 +49,9 @@ def consilium_cluster(_consilium_network: SharedCluster) -> Iterator[SharedClust
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """With `--dist loadgroup`, pytest-xdist runs all tests of the cluster in one worker: one network is enough."""
+    """Group the tests that use the cluster, so that pytest-xdist (`--dist loadgroup`) starts only one network for
+    them.
+    """
     if config.pluginmanager.hasplugin("xdist"):
         for item in items:
             if FIXTURE in getattr(item, "fixturenames", ()) and not item.get_closest_marker("xdist_group"):

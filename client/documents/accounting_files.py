@@ -34,7 +34,10 @@ def compare_csv(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) -> 
             "accounting.broken", "the file does not have the columns of an accounting of disclosures"
         )
     if len(wanted) != len(found) or any(len(row) != len(given) for row in found):
-        raise Refused("accounting.broken", f"the file has {len(found) - 1} rows, not {len(wanted) - 1}")
+        raise Refused(
+            "accounting.broken",
+            f"expected {len(wanted) - 1} rows of {len(given)} columns; the file has {len(found) - 1} rows",
+        )
     for column in (one for one in head if one in given):
         here, there = head.index(column), given.index(column)
         for number, (row, other) in enumerate(zip(wanted, found, strict=True)):

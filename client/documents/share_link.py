@@ -46,9 +46,7 @@ Secret = Annotated[bytes, msgspec.Meta(min_length=SECRET_BYTES, max_length=SECRE
 
 
 class GuestLetter(codec.Wire, frozen=True):
-    """The private data of a share link, stored after the passcode check: one part for the patient and one for the
-    guest.
-    """
+    """The encrypted private data of a share link, with one part for the patient and one for the guest."""
 
     version: codec.Uint
     owner: bytes

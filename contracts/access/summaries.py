@@ -312,7 +312,7 @@ def _set_key(body: SetSummaryKey, context: OperationContext) -> None:
     if len(body.commitments) > len(body.holders) or len({*body.holders}) != len(body.holders):
         raise Refused(
             "summary.bad_key",
-            f"invalid key for a threshold of {len(body.commitments)} of {len(body.holders)} holders",
+            f"the threshold ({len(body.commitments)}) exceeds the {len(body.holders)} holders, or a holder is repeated",
         )
     if not all(is_group_point(point) for point in body.commitments):
         raise Refused("summary.bad_key", "a commitment is not a valid group point")

@@ -245,7 +245,7 @@ def require_next(
     older = next((one.document for one in newest if one.name == name), None)
     if older is None:
         if len(newest) >= NAMES_MAX:
-            raise Refused("documents.too_many", f"the limit is {NAMES_MAX} names")
+            raise Refused("documents.too_many", f"the limit is {NAMES_MAX} document names per publisher")
         return None
     latest = about(state, older).version
     if version <= latest:
@@ -281,7 +281,8 @@ def _publish(body: Publish, context: OperationContext) -> None:
     shelf = SHELVES.get(state, publisher)
     if shelf is None or len(content) != body.size or digest != body.document:
         raise Refused(
-            "documents.other_bytes", f"{len(content)} of the document's {body.size} bytes were supplied"
+            "documents.other_bytes",
+            f"the {len(content)} supplied bytes do not match the document's digest or size ({body.size} bytes)",
         )
     if not shelf.newest:
         _list(publisher, context)

@@ -124,7 +124,10 @@ def _invite(body: Invite, context: OperationContext) -> identity.Enrolled:
     if identity.require(state, context.sender).kind != identity.PATIENT:
         raise Refused("consent.not_the_patient", context.sender.hex())
     if not context.time_ms < body.not_after <= context.time_ms + GUEST_MS_MAX:
-        raise Refused("guest.bad_period", f"a link lasts at most {GUEST_MS_MAX // DAY_MS} days")
+        raise Refused(
+            "guest.bad_period",
+            f"a link must expire in the future, and lasts at most {GUEST_MS_MAX // DAY_MS} days",
+        )
     digest = guest_digest(
         chain_id=context.chain_id,
         patient=context.sender,

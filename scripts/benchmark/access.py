@@ -337,7 +337,7 @@ async def _grant(cluster: LocalCluster, options: argparse.Namespace) -> tuple[di
     await home.rpc.wait(imported.transactions[-1], certified=True)
     known = await home.state(records.RECORDS, imported.records[0])
     if known is None:
-        raise RuntimeError("a record that was just anchored is not there")
+        raise RuntimeError("a record that was just anchored is missing from the state")
     left = options.long_chart - 1
     while left > 0:
         count = min(left, records.BUNDLE_RECORDS_MAX)
@@ -352,7 +352,7 @@ async def _grant(cluster: LocalCluster, options: argparse.Namespace) -> tuple[di
     begun = time.perf_counter()
     asked = await reading.request(cluster.session(READER), PURPOSE, compartments=[imported.compartment])
     if not asked.allowed:
-        raise RuntimeError("the grant does not permit")
+        raise RuntimeError("the granted consent does not permit access")
     return {
         "records": options.long_chart,
         "transactions": 1,

@@ -35,12 +35,12 @@ class Ceiling:
     sha256_us: float
 
     def tps(self, validators: int) -> float:
-        """The most transactions per second that so many validators on this machine could commit."""
+        """Return the upper bound on transactions per second for this number of validators on this machine."""
         return self.verifies_per_s / validators
 
 
 def cores() -> int:
-    """Cores that this process may use."""
+    """Return the number of CPU cores that this process may use."""
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
@@ -71,7 +71,7 @@ def measure(seconds: float = MEASURED_S) -> Ceiling:
 
 
 def sha256_us(count: int = 20_000) -> float:
-    """Microseconds to hash 64 bytes, the smallest thing a trie is made of."""
+    """Measure the microseconds that SHA-256 takes for 64 bytes, the smallest input that the state trie hashes."""
     data = bytes(64)
     started = time.perf_counter()
     for _ in range(count):

@@ -40,7 +40,7 @@ BATCH: Final = 256
 
 
 class LoneChain:
-    """A network of one institution, whose blocks are made here."""
+    """A chain with one validator, whose blocks the benchmark builds and commits directly."""
 
     def __init__(self, folder: Path, wrap: type[KeyValue] | None = None) -> None:
         self.key = SigningKey(os.urandom(32))
@@ -68,7 +68,7 @@ class LoneChain:
         self._sequence = 0
 
     def sign(self, operations: list[Operation], wallet: Wallet | None = None) -> Verified[Transaction]:
-        """A transaction of the institution, or of a wallet, for the next block."""
+        """Sign a transaction for the next block, as the institution or with the given wallet."""
         sender = wallet or self.wallet
         return sign_transaction(
             sender.signing,
@@ -92,7 +92,7 @@ class LoneChain:
             self.compartments += [identifier for identifier, code in fresh if code == GENERAL]
 
     def anchoring(self, place: int, count: int = 1) -> Verified[Transaction]:
-        """A transaction that anchors a bundle of `count` records."""
+        """Build a transaction that anchors a bundle of `count` records."""
         compartment = self.compartments[place % len(self.compartments)]
         return self.sign(bundle_of([os.urandom(ID_BYTES) for _ in range(count)], compartment))
 
@@ -102,7 +102,7 @@ class LoneChain:
         return seal_batch(self.key, self.chain_id, self._sequence, list(transactions))
 
     def block(self, batches: Sequence[VerifiedBatch]) -> tuple[Block, CommitCertificate]:
-        """The next block, with its certificate."""
+        """Build the next block with its commit certificate."""
         context = self.executor.context
         time_ms = context.parent.time_ms + BLOCK_MS
         block = make_block(context, [batch.digest for batch in batches], time_ms, self.key.public)
@@ -112,13 +112,17 @@ class LoneChain:
     def decide(self, transactions: Sequence[Verified[Transaction]]) -> Commit:
         """Commit the next block with these transactions."""
         if len(transactions) > BLOCK_TRANSACTIONS_MAX:
-            raise ValueError(f"{len(transactions)} transactions in one block")
+            raise ValueError(
+                f"{len(transactions)} transactions exceed the block limit of {BLOCK_TRANSACTIONS_MAX}"
+            )
         batches = [self.seal(transactions[at : at + BATCH]) for at in range(0, len(transactions), BATCH)]
         block, certificate = self.block(batches)
         done = self.executor.commit(block, certificate, batches)
         refused = [leaf for leaf in done.outcome.leaves if b"\xa2ok" not in leaf]
         if refused or done.outcome.skipped:
-            raise RuntimeError(f"{len(refused)} refused, {len(done.outcome.skipped)} skipped")
+            raise RuntimeError(
+                f"{len(refused)} transactions were rejected and {len(done.outcome.skipped)} were skipped"
+            )
         return done
 
     def _compartment(self, identifier: bytes, code: int) -> records.NewCompartment:

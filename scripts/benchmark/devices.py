@@ -46,7 +46,7 @@ def options(parser: argparse.ArgumentParser) -> None:
 
 
 async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
-    """Measure it, on four validators."""
+    """Run the device benchmark on four validators."""
     best = ceiling.measure()
     with tempfile.TemporaryDirectory(prefix="consilium-devices-") as name:
         async with LocalCluster(4, settings=QUIET) as cluster:
@@ -98,7 +98,7 @@ class Scales:
 async def days(
     cluster: LocalCluster, folder: Path, count: int, scales: Scales, progress: Callable[[str], None]
 ) -> dict[str, float]:
-    """Record a day with a reading every five minutes for so many patients."""
+    """Record one day of device readings, one every five minutes, for the given number of patients."""
     session = cluster.session(0)
     patients = [await _patient(cluster, number) for number in range(count)]
     progress(f"{count} patients are enrolled")

@@ -122,7 +122,7 @@ class _Server:
         return time.perf_counter() - began
 
     async def resources(self) -> list[dict[str, Any]]:
-        """All of the chart."""
+        """Return all FHIR resources of the chart."""
         bundle = json.loads(await self.get(f"Patient/{self.patient}/$everything"))
         return [one["resource"] for one in bundle["entry"] if one["search"]["mode"] == "match"]
 

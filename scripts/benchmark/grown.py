@@ -44,17 +44,17 @@ PREFIX: Final = b"\xff"
 
 
 def key_of(number: int) -> bytes:
-    """A key that was made up: 33 bytes, as the contracts' keys are about."""
+    """Return a synthetic state key of 33 bytes, which is about the size of the contracts' keys."""
     return PREFIX + hashlib.sha256(b"key %d" % number).digest()
 
 
 def value_of(number: int) -> bytes:
-    """The value under `key_of`."""
+    """Return the synthetic value that is stored under `key_of`."""
     return (hashlib.sha256(b"value %d" % number).digest() * 4)[:VALUE_BYTES]
 
 
 def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> None:
-    """Write a state of so many keys to the stores of all founders."""
+    """Write a state with the given number of keys to the stores of all founding nodes."""
     first = cluster.nodes[0].config()
     folder = first.data_dir / CHAIN_FOLDER
     kv = LevelKV(folder)

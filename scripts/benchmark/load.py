@@ -28,7 +28,7 @@ _OK: Final = b'"code":"ok"'
 
 @dataclass(slots=True)
 class Answered:
-    """One answered call: when it was due and when the answer came (s, monotonic), and what it held."""
+    """A completed call: its scheduled time and response time (monotonic seconds), and its transaction counts."""
 
     due_s: float
     done_s: float
@@ -38,7 +38,7 @@ class Answered:
 
 @dataclass(slots=True)
 class Tally:
-    """All that clients saw in a round."""
+    """The responses and failures that all clients observed in one round."""
 
     answers: list[Answered] = field(default_factory=list)
     codes: dict[str, int] = field(default_factory=dict)
@@ -48,7 +48,7 @@ class Tally:
     """Transactions that the ledger rejected. They would make the measurement meaningless."""
 
     def take(self, due_s: float, raw: bytes, count: int) -> int:
-        """Count the answer to a call of `count` transactions. Returns how many of them were not taken."""
+        """Record the response to a call with `count` transactions. Return how many of them were not accepted."""
         committed = raw.count(_ACCEPTED)
         if raw.count(_OK) != committed:
             self.failed += committed - raw.count(_OK)

@@ -56,7 +56,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 def _give_way(pid: int | None) -> None:
     """Lower the priority of a process and of those that it started. Linux keeps one for each thread."""
     if pid is None:
-        raise RuntimeError("an observer that has just joined does not run")
+        raise RuntimeError("an observer that has just joined is not running")
     for one in family(pid):
         for number in [thread.id for thread in one.threads()] if psutil.LINUX else [one.pid]:
             os.setpriority(os.PRIO_PROCESS, number, LOWEST_PRIORITY)

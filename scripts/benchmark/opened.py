@@ -1,4 +1,4 @@
-"""The endpoint with a long chart open, as a process of its own: `python -m scripts.benchmark.opened 10000`.
+"""Serve the FHIR endpoint with a large chart loaded, in its own process: `python -m scripts.benchmark.opened 10000`.
 
 It prints where it is, and ends with its standard input. The chart comes from memory, and not from a network, so that
 what is measured is reading and searching alone.

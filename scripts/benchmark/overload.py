@@ -1,4 +1,4 @@
-"""`scripts/bench overload`: how much a network commits while far more is offered than it can.
+"""`scripts/bench overload`: measure a network's throughput while the load far exceeds its capacity.
 
 Each round measures the peak on a new cluster, then offers a multiple of it to another, by clients that neither wait for
 answers nor heed `retry_after_ms`. The window begins once the nodes' queues are full: until then they check signatures
@@ -37,7 +37,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 
 
 def compared(peak: dict[str, Any], flooded: dict[str, Any]) -> dict[str, Any]:
-    """A round in figures, from those of `scripts/bench cluster` without and with overload."""
+    """Compute one round's figures from the results of `scripts/bench cluster` without and with overload."""
     return {
         "peak_tps": peak["committed_tps"],
         "answered_to_peak": flooded["answered_tps"] / peak["committed_tps"],

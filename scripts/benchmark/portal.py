@@ -61,7 +61,7 @@ async ([name, first]) => {
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
     if shutil.which("chromium") is None:
-        raise Refused("cli.bad_value", "the whole browser is measured: apt-get install chromium")
+        raise Refused("cli.bad_value", "this benchmark needs Chromium: apt-get install chromium")
     _portal.build(_portal.BUILT)
     with tempfile.TemporaryDirectory() as folder:
         async with LocalCluster(4) as cluster:

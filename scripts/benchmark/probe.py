@@ -1,4 +1,4 @@
-"""Looking at the nodes from outside: CPU and memory of their processes, their heights, their counters."""
+"""Sample the nodes' CPU time, memory, block heights and metrics from outside their processes."""
 
 from __future__ import annotations
 
@@ -45,7 +45,9 @@ class ClusterSample:
     own_cpu_s: float
 
     def grown(self, earlier: ClusterSample, name: str) -> dict[int, float]:
-        """How much a counter (with its labels, as /metrics writes them) grew since, by node."""
+        """Return each node's increase in a counter since an earlier sample. Name the counter with its labels, as in
+        /metrics.
+        """
         return {
             node: found.get(name, 0.0) - earlier.series.get(node, {}).get(name, 0.0)
             for node, found in self.series.items()
@@ -66,7 +68,7 @@ class ClusterSample:
 
 
 async def glance(cluster: LocalCluster, session: aiohttp.ClientSession, nodes: list[int]) -> ClusterSample:
-    """Look at these nodes now."""
+    """Take a snapshot of these nodes' resource use and metrics."""
     texts = await asyncio.gather(*(_metrics(cluster, session, node) for node in nodes))
     used = {node: usage(pid) for node in nodes if (pid := cluster.pid(node)) is not None}
     own = psutil.Process().cpu_times()
@@ -88,7 +90,7 @@ def family(pid: int) -> list[psutil.Process]:
 
 
 def usage(pid: int) -> Usage:
-    """What `family` has used. Raises psutil.NoSuchProcess."""
+    """Return the resource use of a process and its descendants. Raises psutil.NoSuchProcess."""
     cpu_s, rss_bytes, private_bytes = 0.0, 0, 0
     for one in family(pid):
         with one.oneshot():
@@ -100,12 +102,12 @@ def usage(pid: int) -> Usage:
 
 
 def cpu_s(cluster: LocalCluster, nodes: Iterable[int]) -> float:
-    """CPU seconds that nodes have used so far, all together. Raises RuntimeError where one of them does not run."""
+    """Return the total CPU seconds that the nodes have used. Raises RuntimeError if one of them is not running."""
     total = 0.0
     for node in nodes:
         pid = cluster.pid(node)
         if pid is None:
-            raise RuntimeError(f"node {node} does not run")
+            raise RuntimeError(f"node {node} is not running")
         total += usage(pid).cpu_s
     return total
 
@@ -132,7 +134,9 @@ def _parsed(text: str) -> Series:
 
 
 def quantile(histogram: list[tuple[float, float]], fraction: float) -> float | None:
-    """A quantile of a cumulative histogram, interpolated within its bucket; None where it is empty."""
+    """Return a quantile of a cumulative histogram, interpolated within its bucket, or None if the histogram is
+    empty.
+    """
     total = histogram[-1][1] if histogram else 0.0
     if total <= 0:
         return None

@@ -25,13 +25,13 @@ END_TIMEOUT_S: Final = 10.0
 
 
 class Relay:
-    """The process, from `prepare` (before nodes start) to `close`."""
+    """The proxy process that adds latency. Call `prepare` before the nodes start, and `close` at the end."""
 
     def __init__(self) -> None:
         self._process: subprocess.Popen[str] | None = None
 
     def prepare(self, cluster: LocalCluster) -> None:
-        """Start it for a cluster's nodes, and have them dial through it. Blocks."""
+        """Start the proxy, and configure the cluster's nodes to connect through it. This call blocks."""
         ports = [str(node.config().p2p.port) for node in cluster.nodes]
         command = [sys.executable, "-m", "scripts.benchmark.relay", *ports]
         self._process = subprocess.Popen(
@@ -42,7 +42,7 @@ class Relay:
     def set_delay(self, one_way_ms: float) -> None:
         """Set the one-way delay between all nodes. This call blocks."""
         if self._process is None or self._process.stdin is None:
-            raise RuntimeError("the relay does not run")
+            raise RuntimeError("the latency proxy is not running")
         self._process.stdin.write(f"{one_way_ms / 1e3}\n")
         self._process.stdin.flush()
         self._line()
@@ -58,11 +58,11 @@ class Relay:
 
     def _line(self) -> str:
         if self._process is None or self._process.stdout is None:
-            raise RuntimeError("the relay does not run")
+            raise RuntimeError("the latency proxy is not running")
         ready, _, _ = select.select([self._process.stdout], [], [], ANSWER_TIMEOUT_S)
         line = self._process.stdout.readline() if ready else ""
         if not line:
-            raise RuntimeError("the relay has ended, or says nothing")
+            raise RuntimeError("the latency proxy has exited or is not responding")
         return line
 
 

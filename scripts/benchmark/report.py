@@ -18,12 +18,12 @@ WIDTH_MAX: Final = 1_000
 
 
 def given(options: argparse.Namespace) -> dict[str, Any]:
-    """The options of a run, as its figures repeat them."""
+    """Return a run's command-line options, for inclusion in its results."""
     return {name: value for name, value in vars(options).items() if isinstance(value, int | float | str)}
 
 
 def show(title: str, found: dict[str, Any]) -> None:
-    """Print a run: one column for each round, and the median; or one of those with delay and of the others."""
+    """Print a column for each round and the median. Rounds with and without added latency get separate medians."""
     columns = found.get("rounds", [])
     names = ("median_without_delay", "median_with_delay") if "median_with_delay" in found else ("median",)
     table = Table(title=f"scripts/bench {title}")
@@ -48,7 +48,7 @@ def show(title: str, found: dict[str, Any]) -> None:
 
 
 def flat(found: dict[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Nested figures with dotted names; what is no number is left out."""
+    """Flatten nested figures into dotted names, omitting values that are not numbers."""
     result: dict[str, Any] = {}
     for name, value in found.items():
         if isinstance(value, dict):
@@ -59,7 +59,7 @@ def flat(found: dict[str, Any], prefix: str = "") -> dict[str, Any]:
 
 
 def shown(value: float | None) -> str:
-    """A number with as many digits as mean something."""
+    """Format a number with a precision that suits its size."""
     if value is None:
         return ""
     if abs(value) >= 100:
@@ -68,7 +68,7 @@ def shown(value: float | None) -> str:
 
 
 def require_plots() -> None:
-    """Ends the program where the picture could not be drawn."""
+    """Exit the program if plotting is not available."""
     if importlib.util.find_spec("matplotlib") is None:
         raise SystemExit(
             "error: --plot needs matplotlib, which is not part of the project: pip install matplotlib"

@@ -38,7 +38,7 @@ Progress = Callable[[str], None]
 
 @dataclass(slots=True)
 class Window:
-    """What was seen in one window. `heights` are the least heights of all live nodes at its ends."""
+    """The measurements of one time window. `heights` has the lowest height of the live nodes at its start and end."""
 
     begun: probe.ClusterSample
     ended: probe.ClusterSample
@@ -51,7 +51,7 @@ class Window:
 
 
 class Bench:
-    """One cluster, and rounds on it."""
+    """Runs benchmark rounds on one cluster."""
 
     def __init__(
         self, cluster: LocalCluster, options: argparse.Namespace, progress: Progress, relay: Relay
@@ -318,7 +318,7 @@ def failover(window: Window) -> dict[str, Any]:
 
 
 def at(ordered: list[float], fraction: float) -> float | None:
-    """A quantile of sorted values (the nearest rank above), or None where there are none."""
+    """Return a quantile of sorted values (nearest rank, rounded up), or None if there are no values."""
     return ordered[min(len(ordered) - 1, int(fraction * len(ordered)))] if ordered else None
 
 
@@ -330,7 +330,7 @@ def scaled(seconds: float | None) -> float | None:
 def summary(
     options: argparse.Namespace, rounds: list[dict[str, Any]], transaction_bytes: int
 ) -> dict[str, Any]:
-    """All rounds, and the median of every figure."""
+    """Return the results of all rounds with the median of every figure."""
     result: dict[str, Any] = {
         "options": given(options),
         "transaction_bytes": transaction_bytes,
@@ -347,7 +347,7 @@ def summary(
 
 
 def median(rounds: list[dict[str, Any]]) -> dict[str, Any]:
-    """The median of every number that the first round has, key by key, over the rounds that have it too."""
+    """Return the median of each figure of the first round, over all rounds that have that figure."""
     found: dict[str, Any] = {}
     for name in rounds[0] if rounds else {}:
         values = [one[name] for one in rounds if one.get(name) is not None]

@@ -1,4 +1,4 @@
-"""How fast the machine is, from moment to moment, while it is loaded: by the CPU time of a few signature checks.
+"""Track the machine's speed under load by measuring the CPU time of a few signature verifications.
 
 A virtual machine may take twice as long for the same work in one minute as in the next. A load that is a share of the
 peak has to follow that, or a long run measures the machine's neighbours.
@@ -30,11 +30,11 @@ class Speedometer:
 
     @property
     def check_us(self) -> float:
-        """What a check took in the last seconds."""
+        """Return the recent CPU time of one signature verification, in microseconds."""
         return statistics.fmean(self.samples_us[-RECENT_SAMPLES:])
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Take samples until the task is cancelled."""
         while True:
             await asyncio.sleep(SAMPLE_EVERY_S)
             self._sample()

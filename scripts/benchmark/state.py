@@ -1,4 +1,4 @@
-"""What a changed key costs: the trie, LevelDB's writes, bytes written, at growing sizes of the state.
+"""Measure the cost of changing a state key as the state grows: trie updates, LevelDB writes and bytes written.
 
 `scripts/bench state --json`. Blocks of so many changed keys are applied to a state of so many keys in LevelDB, as the
 node does it: `prepare`, `writes`, one synced write, `committed`. Times are this thread's CPU (what the machine's other
@@ -39,7 +39,7 @@ PROOFS: Final = 200
 
 @dataclass
 class Costs:
-    """Per block: seconds of CPU, seconds of wall, bytes handed to LevelDB."""
+    """The cost of one block: CPU seconds, elapsed seconds and bytes passed to LevelDB."""
 
     trie_s: list[float]
     rows_s: list[float]
@@ -49,7 +49,7 @@ class Costs:
 
 
 def sha256_us(rounds: int = 20_000) -> float:
-    """This machine's SHA-256 of HASHED_BYTES, in µs."""
+    """Measure the microseconds that SHA-256 takes for HASHED_BYTES on this machine."""
     piece = bytes(HASHED_BYTES)
     began_s = time.thread_time()
     for _ in range(rounds):
@@ -58,7 +58,7 @@ def sha256_us(rounds: int = 20_000) -> float:
 
 
 class Bench:
-    """A state in a folder, that grows."""
+    """A state store on disk that the benchmark grows and measures."""
 
     def __init__(self, folder: Path, seed: int) -> None:
         self._kv = LevelKV(folder, create=True)
@@ -74,12 +74,12 @@ class Bench:
         self._kv.close()
 
     def grow(self, keys: int) -> None:
-        """Fill up with new keys."""
+        """Add new keys until the state has the requested size."""
         while self.keys < keys:
             self._apply([self._fresh() for _ in range(min(BUILD_CHANGES, keys - self.keys))], None)
 
     def measure(self, blocks: int, changes: int) -> Costs:
-        """Apply blocks as a busy network makes them: some new keys, mostly old ones."""
+        """Measure blocks like those of a busy network, which add some keys and mostly update existing ones."""
         costs = Costs([], [], [], [], [])
         for _ in range(blocks):
             fresh = int(changes * NEW_SHARE)
@@ -89,7 +89,7 @@ class Bench:
         return costs
 
     def proof_us(self) -> float:
-        """A proof of a random key, in µs of wall."""
+        """Measure the elapsed microseconds for the proof of a random key."""
         began_s = time.perf_counter()
         for _ in range(PROOFS):
             self._state.prove(_key(self._chance.randrange(self.keys)), self._height)
@@ -127,7 +127,7 @@ def _key(number: int) -> bytes:
 
 
 def run(sizes: Sequence[int], blocks: int, changes: int, folder: Path | None = None) -> dict[str, Any]:
-    """All sizes, one after the other, in one store."""
+    """Measure each state size in turn, using one store."""
     found = []
     with tempfile.TemporaryDirectory(dir=folder) as made:
         bench = Bench(Path(made) / "state", seed=1)
@@ -168,7 +168,7 @@ def _figures(size: int, changes: int, costs: Costs, proof_us: float) -> dict[str
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Parse, run, print."""
+    """Run the state benchmark from the command line, and print its results."""
     parser = argparse.ArgumentParser(prog="scripts/bench state", description=(__doc__ or "").splitlines()[0])
     sizes = " ".join(f"{size:,}" for size in KEYS)
     parser.add_argument(

@@ -105,14 +105,14 @@ class _Load:
         self.lost: list[str] = []
 
     def requests(self, signer: Signer, node: int, batch: int) -> Iterator[Request]:
-        """Calls without end, each signed when the one before leaves."""
+        """Yield calls indefinitely, signing each one after the previous one is sent."""
         while True:
             signer.begin(time.time_ns() // 1_000_000)
             yield from signer.requests(node, batch, batch)
             self.offered += batch
 
     async def window(self, seconds: float) -> dict[str, Any]:
-        """The figures of the next so many seconds."""
+        """Measure the load for the next `seconds`, and return the figures."""
         nodes, samples = list(range(NODES)), len(self._machine.samples_us)
         begun = self._begun or await probe.glance(self._cluster, self._session, nodes)
         await asyncio.sleep(seconds)
@@ -156,7 +156,9 @@ async def _loaded(
 def figures(
     begun: probe.ClusterSample, ended: probe.ClusterSample, tally: Tally, keys_before: int
 ) -> dict[str, Any]:
-    """One window in figures. A transaction counts when the node that was asked has it durably, and it took effect."""
+    """Compute the figures of one time window. A transaction counts if it succeeded and the receiving node stored it
+    durably.
+    """
     committed = sum(one.committed for one in tally.answers) - tally.failed
     latencies = sorted((one.done_s - one.due_s) * 1e3 for one in tally.answers if one.committed)
     cpu_s = statistics.fmean(ended.cpu_s[node] - begun.cpu_s[node] for node in ended.cpu_s)

@@ -36,7 +36,7 @@ WRITE: Final = "LevelDB write"
 
 
 class Metered:
-    """A key-value store that counts the CPU time and the bytes of its writes; everything else goes through."""
+    """A key-value store wrapper that measures the CPU time and bytes of writes, and delegates all other calls."""
 
     def __init__(self, inner: KeyValue) -> None:
         self._inner = inner
@@ -80,14 +80,14 @@ class MeteredStore:
 
 
 class Meter:
-    """CPU seconds by step, of one block after the other."""
+    """Records the CPU seconds of each processing stage, block by block."""
 
     def __init__(self) -> None:
         self.blocks: list[dict[str, float]] = []
 
     @contextmanager
     def step(self, name: str) -> Iterator[None]:
-        """What runs inside counts for this step of the current block."""
+        """Attribute the CPU time of the enclosed code to this stage of the current block."""
         started = time.thread_time()
         try:
             yield

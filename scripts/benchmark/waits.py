@@ -1,4 +1,4 @@
-"""What people wait for, as a part of `scripts/bench access`; `--waits` measures these three alone.
+"""Measure three waiting times that users experience. `scripts/bench access --waits` measures only these.
 
 - *import*: `consilium records import` of a FHIR bundle about a new patient, from the prompt to the prompt;
 - *chart*: another institution's program reads all of such a patient (`charts.read_chart`), sensitive records too;
@@ -148,7 +148,7 @@ async def _import(cluster: LocalCluster, file: Path) -> dict[str, Any]:
     said = await _command("records", "import", file, "--node", node, "--patients", patients)
     taken: dict[str, Any] = said[0]
     if taken["known"]:
-        raise RuntimeError(f"{taken['known']} records of {file.name} were left out as known")
+        raise RuntimeError(f"{taken['known']} records of {file.name} were skipped as duplicates")
     return taken
 
 

@@ -1,4 +1,4 @@
-"""What the load consists of: real operations, signed beforehand, each transaction once.
+"""The benchmark workload: real operations, signed in advance. Each transaction is submitted once.
 
 It is what a network does most: an institution anchors records of its patients. A transaction with k operations
 is one bundle of k records. Its state reads and writes, its events and its receipts are those of an import. Envelopes
@@ -97,7 +97,7 @@ async def _settled(cluster: LocalCluster, index: int, patients: int) -> Institut
     await session.rpc.wait(imported.transactions[-1], certified=True)
     record = await session.state(records.RECORDS, imported.records[0])
     if record is None:
-        raise RuntimeError("a record that was just anchored is not there")
+        raise RuntimeError("a record that was just anchored is missing from the state")
     return Institution(session.wallet, record.envelope, tuple(own))
 
 
@@ -112,11 +112,11 @@ class Signer:
         self.transaction_bytes = 0
 
     def begin(self, tip_time_ms: int) -> None:
-        """A round begins at this block time."""
+        """Start a round at this block time."""
         self.valid_until = tip_time_ms + VALIDITY_MAX_MS - VALIDITY_MARGIN_MS
 
     def requests(self, institution: int, count: int, per_request: int) -> list[Request]:
-        """So many transactions of one institution, signed and put into calls of `per_request` each."""
+        """Sign transactions of one institution, and group them into calls of `per_request` each."""
         made = []
         for first in range(0, count, per_request):
             raws = [

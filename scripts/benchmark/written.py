@@ -101,7 +101,7 @@ class _Writer:
             return answer, told
 
     async def admit(self) -> None:
-        """Patients with a small chart each, which is open."""
+        """Create patients, each with a small chart that is already loaded."""
         for seed in range(PATIENTS):
             _, told = await self._post("", generate_bundle(seed, 10))
             places = [
@@ -120,7 +120,7 @@ class _Writer:
                 await asyncio.sleep(0.02)
 
     async def measure(self, clients: int, seconds: float) -> dict[str, Any]:
-        """Write, read meanwhile, and wait until the ledger has all."""
+        """Write resources while clients read, and wait until the ledger has committed all writes."""
         began, last, took = time.perf_counter(), {}, []  # type: ignore[var-annotated]
         is_over = False
 
@@ -147,7 +147,7 @@ class _Writer:
         }
 
     async def read(self, seconds: float, is_over: Callable[[], bool]) -> list[float]:
-        """Single resources of open charts."""
+        """Read individual resources from the loaded charts."""
         took: list[float] = []
         began = time.perf_counter()
 

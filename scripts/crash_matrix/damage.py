@@ -15,13 +15,13 @@ TAIL_BYTES_MAX: Final = 64 * 1024
 
 
 def newest_log(store: Path) -> Path | None:
-    """The log of a LevelDB folder that holds what came last, if it holds anything."""
+    """Return the newest log file of a LevelDB folder, if it has any content."""
     logs = sorted(path for path in store.glob("*.log") if path.stat().st_size)
     return logs[-1] if logs else None
 
 
 def cut_tail(store: Path, chance: random.Random) -> str | None:
-    """Cut some of the newest log away, as a power cut does that comes before the disk's own cache was written."""
+    """Truncate the newest log file, to simulate a power failure before the disk flushed its cache."""
     log = newest_log(store)
     if log is None:
         return None
@@ -34,14 +34,14 @@ def cut_tail(store: Path, chance: random.Random) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Flip:
-    """A bit of a file, flipped; flipping it again undoes it, as long as the file is there."""
+    """The location of a flipped bit in a file. Flipping it again restores the file, if the file still exists."""
 
     path: Path
     at: int
     mask: int
 
     def flip(self) -> None:
-        """Flip it."""
+        """Invert the bit in the file."""
         with self.path.open("r+b") as file:
             file.seek(self.at)
             (byte,) = file.read(1)
@@ -60,7 +60,7 @@ def flip_bit(path: Path, chance: random.Random) -> Flip:
 
 
 def table_files(store: Path) -> list[Path]:
-    """The tables of a LevelDB folder."""
+    """Return the table files of a LevelDB folder."""
     return sorted(path for path in store.glob("*.ldb") if path.stat().st_size)
 
 
@@ -78,13 +78,13 @@ def is_damaged(store: Path) -> str | None:
 
 
 def copy_folder(source: Path, target: Path) -> Path:
-    """Keep a copy of a stopped store, to undo the damage with."""
+    """Back up a stopped store, so that `put_back` can restore it."""
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(source, target)
     return target
 
 
 def put_back(copy: Path, target: Path) -> None:
-    """Undo the damage."""
+    """Restore a damaged store from its backup."""
     shutil.rmtree(target)
     copy.rename(target)

@@ -31,7 +31,7 @@ class Fleet:
         self._down: set[int] = set()
 
     def up(self) -> list[int]:
-        """Which nodes are meant to run."""
+        """Return the nodes that are expected to be running."""
         return [index for index in range(self.cluster.size) if index not in self._down]
 
     def strikable(self, index: int) -> bool:
@@ -43,17 +43,17 @@ class Fleet:
         return self.cluster.nodes[index].path
 
     def log_since(self, index: int, offset: int) -> str:
-        """What a node wrote after an offset."""
+        """Return a node's log output after an offset."""
         with (self.folder(index) / processes.LOG_FILE).open("rb") as file:
             file.seek(offset)
             return file.read().decode("utf-8", "replace")
 
     def log_size(self, index: int) -> int:
-        """Where the log ends now."""
+        """Return the current size of a node's log."""
         return (self.folder(index) / processes.LOG_FILE).stat().st_size
 
     async def kill(self, index: int) -> None:
-        """SIGKILL, and wait until the process is gone."""
+        """Kill a node with SIGKILL, and wait until its process has exited."""
         self._down.add(index)
         if index not in self._run:
             await self.cluster.kill(index)
@@ -67,7 +67,9 @@ class Fleet:
         self._run[index][1].send(signal.SIGUSR1)
 
     async def wait_death(self, index: int, timeout_s: float) -> int | None:
-        """The exit status of a struck node, negative for a signal; None where it still lives after the time."""
+        """Wait for a node with an injected fault to exit. Return its status (negative for a signal), or None on
+        timeout.
+        """
         process, _ = self._run[index]
         await asyncio.to_thread(process.join, timeout_s)
         if process.exitcode is None:
@@ -83,7 +85,7 @@ class Fleet:
         self._down.discard(index)
 
     def launch(self, index: int, strike: Strike | None = None) -> None:
-        """Start a node by the runner, armed from the beginning where a strike is given."""
+        """Start a node with fault injection. If a fault is given, it is armed from the start."""
         node = self.cluster.nodes[index]
         clusters.forget_ports(node.config())
         if strike is not None:
@@ -98,7 +100,7 @@ class Fleet:
         self._down.discard(index)
 
     async def stop(self, index: int) -> None:
-        """End a launched node as an operator does."""
+        """Stop a fault-injection node gracefully, as an operator would."""
         self._down.add(index)
         process, _ = self._run.pop(index)
         process.terminate()
@@ -106,12 +108,12 @@ class Fleet:
         await self._reap(index, process)
 
     async def end(self) -> None:
-        """End everything that the runner runs."""
+        """Stop all nodes that run with fault injection."""
         for index in list(self._run):
             await self.stop(index)
 
     async def head(self) -> int:
-        """The highest tip among the nodes that run and answer."""
+        """Return the greatest block height among the running nodes that respond."""
         heights = await asyncio.gather(*(self._height(index) for index in self.up()))
         return max(heights, default=0)
 

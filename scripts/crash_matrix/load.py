@@ -1,4 +1,4 @@
-"""Work for the nodes while they are killed: transactions, envelopes, shares; and everything that was acknowledged."""
+"""Submit transactions, envelopes and key shares while nodes are killed, and record what the nodes acknowledge."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class Load:
                 raise outcome
 
     async def commit(self, index: int) -> None:
-        """Commit one transaction by way of a node, and remember that it was acknowledged."""
+        """Commit one transaction through a node, and record the acknowledgement."""
         session = self._sessions[index]
         operation = enrolment(session, "application", Wallet.create("application", "application"))
         async with asyncio.timeout(COMMIT_TIMEOUT_S):
@@ -76,7 +76,7 @@ class Load:
         self.acknowledged.commits[committed.id] = committed.height
 
     def died(self) -> None:
-        """Raise what a worker died of, if one did."""
+        """Re-raise the exception of a failed worker, if there is one."""
         for task in self._tasks:
             if task.done():
                 task.result()

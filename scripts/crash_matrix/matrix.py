@@ -1,4 +1,4 @@
-"""The cycles: how a node goes down, what happens to its disk meanwhile, and what must hold when it comes back.
+"""The crash cycles. Each stops a node, may damage its disk, restarts it and checks the invariants.
 
 One cycle takes down one node of four (`power`: all of them) while clients work, and ends when that node has reached the
 head that the others had when it was back. So the chain never stops for long, and a cycle costs about a start.
@@ -83,7 +83,7 @@ class Matrix:
         self._plans: list[tuple[str, Action]] = []
 
     async def cycle(self) -> None:
-        """One cycle; raises only where the run cannot go on."""
+        """Run one crash and restart cycle. Raise an exception only if the run cannot continue."""
         self._load.died()
         kind = self._schedule.choices(self._kinds, [KINDS[kind] for kind in self._kinds])[0]
         victim = self._schedule.randrange(self._fleet.cluster.size)

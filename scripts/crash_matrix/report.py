@@ -1,4 +1,4 @@
-"""What a run counted, and what it must not have found."""
+"""The statistics and invariant violations of a crash test run."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 @dataclass
 class Report:
-    """Counts by kind of cycle and by outcome; times of restarts; every violation in words."""
+    """The counts by cycle type and outcome, the restart times, and a description of every violation."""
 
     cycles: int = 0
     kills: int = 0
@@ -33,7 +33,7 @@ class Report:
     seconds: float = 0.0
 
     def count(self, table: dict[str, int], name: str) -> None:
-        """One more of `name`."""
+        """Increment the counter `name`."""
         table[name] = table.get(name, 0) + 1
 
     def violated(self, text: str) -> None:
@@ -42,7 +42,7 @@ class Report:
 
     @property
     def good(self) -> bool:
-        """Whether everything held."""
+        """Whether the run passed all checks."""
         return (
             not self.violations
             and self.votes_heard > 0  # An audit that saw no votes proves nothing.
@@ -51,7 +51,7 @@ class Report:
         )
 
     def as_json(self) -> dict[str, Any]:
-        """All of it, with the times summed up."""
+        """Return the report for `--json`, with the restart times summarised as median, 95th percentile and maximum."""
         value = asdict(self)
         times = sorted(value.pop("catch_up_s"))
         if times:

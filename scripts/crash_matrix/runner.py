@@ -1,4 +1,4 @@
-"""One node in one process, as `consilium node start` runs it, but on stores that a striker watches.
+"""Run one node as `consilium node start` does, but with fault injection in its stores.
 
 Nodes are forked from a server that has imported everything once: a start then costs what the node does, not what
 Python loads. SIGUSR1 arms the strike in the node's folder. Exit status as the product's: 0 it was stopped, 1 refused,

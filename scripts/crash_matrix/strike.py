@@ -30,7 +30,9 @@ LATE_TEXT: Final = "written after a failed write"
 
 
 class Strike(msgspec.Struct, frozen=True):
-    """Strike at the `nth` effect of this name ("any": of any name) after the arming."""
+    """A fault to inject at the `nth` disk operation of this name after arming. The name "any" matches all
+    operations.
+    """
 
     effect: str
     nth: int
@@ -38,14 +40,14 @@ class Strike(msgspec.Struct, frozen=True):
 
 
 class Begun(NamedTuple):
-    """An effect under way: the strike that it gets, and whether its store had failed before it began."""
+    """A disk operation in progress: the fault to inject, and whether its store had already failed."""
 
     strike: Strike | None
     late: bool
 
 
 class Striker:
-    """Shared by all wrappers of a process."""
+    """The fault injector, which counts the disk operations of all store wrappers in a process."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / STRIKE_FILE
@@ -56,13 +58,13 @@ class Striker:
         """The stores whose write or sync has failed. A store may still write without syncing until it next syncs."""
 
     def arm(self) -> None:
-        """Read what to do from the folder; count from here on."""
+        """Read the fault to inject from the folder, and start counting disk operations."""
         strike = msgspec.json.decode(self._path.read_bytes(), type=Strike)
         with self._lock:
             self._strike, self._left = strike, strike.nth
 
     def before(self, effect: str) -> Begun:
-        """An effect begins. Says whether this is the one to strike."""
+        """Register the start of a disk operation, and determine whether to inject the fault into it."""
         with self._lock:
             begun = Begun(None, _store_of(effect) in self._failed)
             strike = self._strike
@@ -95,7 +97,7 @@ class Striker:
         self.after(effect, begun)
 
     def after(self, effect: str, begun: Begun) -> None:
-        """The effect is done: its call has returned, and did not raise."""
+        """Register that a disk operation returned without an exception."""
         if begun.strike is not None and begun.strike.action == "kill-after":
             os.kill(os.getpid(), signal.SIGKILL)
         if begun.late:
@@ -103,7 +105,7 @@ class Striker:
 
 
 class StruckStore:
-    """A key-value store under a striker."""
+    """A key-value store wrapper that injects faults into writes."""
 
     def __init__(self, inner: KeyValue, effect: str, striker: Striker) -> None:
         self._inner = inner
@@ -139,7 +141,7 @@ class StruckStore:
 
 
 class StruckPromises:
-    """Promises under a striker."""
+    """A vote log wrapper that injects faults into writes."""
 
     def __init__(self, inner: Promises, striker: Striker) -> None:
         self._inner = inner
@@ -165,7 +167,7 @@ def _store_of(effect: str) -> str:
 
 
 def struck(stores: Stores, striker: Striker) -> Stores:
-    """A node's stores, all under one striker."""
+    """Wrap a node's stores so that they share one fault injector."""
     return Stores(
         chain=StruckStore(stores.chain, "chain.write", striker),
         promises=StruckPromises(stores.promises, striker),

@@ -1,4 +1,4 @@
-"""Makes the kernel refuse this process's syncs or writes, as a dying or a full disk does: real errors, no stand-ins.
+"""Make the kernel fail this process's syncs or writes with the real errors of a failing or full disk.
 
 A seccomp filter answers for the chosen system calls, on every thread, from the moment it is installed until the process
 ends. It cannot be taken back, as little as a disk that died. Source: seccomp(2), Linux UAPI linux/filter.h.
@@ -40,7 +40,7 @@ class _Program(ctypes.Structure):
 
 
 def fail_syncs() -> None:
-    """From now on fsync and fdatasync fail with EIO."""
+    """Make all later fsync and fdatasync calls fail with EIO."""
     _, _, _, fsync, fdatasync = _numbers()
     _install(
         [
@@ -54,12 +54,14 @@ def fail_syncs() -> None:
 
 
 def fill_disk() -> None:
-    """From now on write and pwrite fail with ENOSPC, except to the standard streams: the log still tells."""
+    """Simulate a full disk: later write and pwrite calls fail with ENOSPC. The standard streams still work, for the
+    log.
+    """
     fail_writes(errno.ENOSPC)
 
 
 def fail_writes(number: int) -> None:
-    """From now on write and pwrite fail with this error, except to the standard streams."""
+    """Make all later write and pwrite calls fail with this error, except on the standard streams."""
     _, write, pwrite, _, _ = _numbers()
     _install(
         [

@@ -105,7 +105,7 @@ class Ballots:
 
 
 class Wiretap:
-    """The member that only listens. An async context manager."""
+    """An async context manager that joins the network as a passive member and records votes."""
 
     def __init__(
         self, key: SigningKey, chain_id: bytes, port: int, members: Mapping[bytes, Address | None]

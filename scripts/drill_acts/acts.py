@@ -64,7 +64,7 @@ class Drill:
         act.ended_s = time.monotonic()
 
     async def upgrade(self) -> None:
-        """One node after the other gets the present program."""
+        """Upgrade the nodes to the current release, one at a time."""
         self._said.remark(f"all nodes run {OLDER}")
         for index in range(self._cluster.size):
             await self._end(index)
@@ -73,7 +73,7 @@ class Drill:
             await self._load.more(GOES_ON, TIMEOUT_S)
 
     async def switch_rules(self) -> None:
-        """All institutions have the program: they agree on the rules that it brings."""
+        """Vote to activate the new protocol version, after all institutions have upgraded."""
         await self._each(range(3), "consilium governance agree")
         await self._said.type(f"consilium governance switch {SHARED} --from 7d --node node-0")
         await self._each((1, 2), f"consilium governance switch {SHARED}")
@@ -89,7 +89,7 @@ class Drill:
         await self._said.type("consilium governance rules --node node-3")
 
     async def let_in(self) -> None:
-        """A fifth institution is invited, joins, and is voted in."""
+        """Invite a fifth institution, start its node, and admit it by vote."""
         await self._said.type("consilium network invite node-0 --name 'St. Anna' --out st-anna.invite")
         with Reservation(2) as reserved:
             p2p, rpc = reserved.ports
@@ -105,7 +105,7 @@ class Drill:
         self._cluster.size = 5
 
     async def restore(self) -> None:
-        """The machine of node-2 is lost. Its operator has a backup, and a copy of its keys."""
+        """Recover node-2 after the loss of its machine, from a backup and a copy of its keys."""
         index = 2
         await self._keep_keys(index)
         await self._said.type(f"consilium node backup node-{index} --to node-{index}.backup")
@@ -115,7 +115,7 @@ class Drill:
         await self._start(index)
 
     async def begin_anew(self) -> None:
-        """The machine of node-3 is lost. Its operator has a copy of its keys, and no backup."""
+        """Recover node-3 after the loss of its machine, from a copy of its keys but without a backup."""
         index = 3
         await self._keep_keys(index)
         await self._lose(index)
@@ -123,7 +123,7 @@ class Drill:
         await self._start(index)
 
     async def change_key(self) -> None:
-        """The key by which node-1 votes may be stolen: it gets another."""
+        """Replace node-1's validator key after a suspected theft."""
         await self._said.type("consilium node new-key node-1")
         key = load_node_key(self._cluster.nodes[1].config().key_path).public.hex()
         await self._status(1, lambda said: said["node_id"] == key and said["healthy"])

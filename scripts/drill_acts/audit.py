@@ -1,4 +1,4 @@
-"""The last look: every acknowledged transaction is on every node, and each node proves it by a receipt."""
+"""The drill's final audit: every node must have every acknowledged transaction and prove it with a receipt."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ FINAL_TIMEOUT_S: Final = 60.0
 
 
 async def missing(cluster: LocalCluster, acknowledged: Sequence[bytes]) -> list[str]:
-    """What a node does not have, or does not prove; one line for each."""
+    """Describe the transactions that a node lacks or cannot prove, one per line."""
     # The header after a block proves it.
     last = await cluster.commit(0, FINAL_TIMEOUT_S)
     last = await cluster.commit(0, FINAL_TIMEOUT_S)

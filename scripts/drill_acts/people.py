@@ -22,7 +22,7 @@ HOUR_MS: Final = 3_600_000
 
 @dataclass
 class Reader:
-    """An institution that reads one record, which another keeps, again and again. An async context manager."""
+    """An async context manager in which one institution repeatedly reads a record that another stores."""
 
     cluster: LocalCluster
     keeper: int
@@ -59,13 +59,13 @@ class Reader:
             raise outcome
 
     async def once(self) -> None:
-        """Ask, and read. Raises Refused, TimeoutError; ValueError where it is not what was recorded."""
+        """Request access and read the record. Raises Refused, TimeoutError, or ValueError if the content is wrong."""
         session = self.cluster.session(self.reader)
         async with asyncio.timeout(READ_TIMEOUT_S):
             asked = await sdk.reading.request(session, "TREAT", record_ids=self.records)
             (opened,) = await sdk.reading.fetch(session, asked, self.cluster.clients[self.keeper])
         if opened.payload != RAW:
-            raise ValueError(f"node-{self.keeper} gave another record")
+            raise ValueError(f"node-{self.keeper} returned a record with the wrong content")
 
     async def _read(self) -> None:
         while True:

@@ -1,4 +1,4 @@
-"""The programs that the nodes run, each as a command of its own: `older/bin/consilium` beside `consilium`.
+"""Install the releases that the drill's nodes run as separate commands: `older/bin/consilium` and `consilium`.
 
 The older one is the first release, out of this checkout's history. Where that is not to be had, it is this program
 under another name, and the record says so.

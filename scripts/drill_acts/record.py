@@ -59,25 +59,25 @@ class Act:
 
 
 class Transcript:
-    """Types commands in the network's folder, and writes down what they say, as it comes."""
+    """Runs commands in the network's folder, and records their output."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.acts: list[Act] = []
 
     def begin(self, name: str) -> Act:
-        """The next act."""
+        """Start recording the next scenario."""
         act = Act(name, time.monotonic())
         self.acts.append(act)
         self._show(f"\n== {name}")
         return act
 
     def remark(self, text: str) -> None:
-        """Something that happens without a command."""
+        """Record a note about an event that involves no command."""
         self.wrote(f"# {text}", "")
 
     def wrote(self, command: str, seen: str) -> None:
-        """A command that the drill gave by other means than a shell, and what came of it."""
+        """Record a command that the drill ran without a shell, and its result."""
         self.acts[-1].typed.append({"command": command, "seen": seen})
         self._show(f"$ {command}" if not command.startswith("#") else command)
         lines = seen.splitlines()

@@ -1,1 +1,1 @@
-"""What `scripts/faults` runs: one node of four in a fault of its server room, and what its operator reads."""
+"""The suite of `scripts/faults`: inject infrastructure faults into one of four nodes, and check its error messages."""

@@ -27,7 +27,7 @@ TAIL_BYTES: Final = 300_000
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a fault is brought about: the node's folder, and while the node runs its process."""
+    """The target of a fault: the node's folder, and its process if it is running."""
 
     folder: Path
     child: Child | None = None

@@ -34,7 +34,9 @@ _SAID: Final = re.compile(r"^error: ([a-z_]+\.[a-z_]+): (.*)$", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A case. `reads` is the code, `says` the message, `advice` what to do; `failed` is why it does not hold."""
+    """One case's result. `reads` is the error code, `says` the message, `advice` the remedy, and `failed` why the
+    case failed.
+    """
 
     fault: str
     when: str
@@ -48,7 +50,7 @@ class Row:
     failed: str
 
     def as_json(self) -> dict[str, Any]:
-        """For `--json`."""
+        """Return the result for `--json`."""
         return asdict(self)
 
 
@@ -70,7 +72,9 @@ class Matrix:
         await self._stop()
 
     async def run(self, fault: Fault, when: str) -> Row:
-        """One case, from a healthy node to a healthy node."""
+        """Inject one fault into a running or starting node, record the error, repair the fault, and check that the
+        node recovers.
+        """
         offset = self._log_size()
         failed = ""
         if when == "running":
@@ -80,7 +84,7 @@ class Matrix:
             await self._stop()
             bring = fault.starting
         if bring is None:
-            raise ValueError(f"{fault.name} has no such case")
+            raise ValueError(f"the fault {fault.name} cannot be injected while the node is {when}")
         mend = await asyncio.to_thread(bring, Place(self._node.path, self._child))
         if when == "starting":
             self._launch(fault.program)

@@ -1,4 +1,4 @@
-"""`consilium node start`, in a process whose system can be made to fail: from the start, or at SIGUSR1.
+"""Run `consilium node start` with system calls that fail, either from the start or after SIGUSR1.
 
 The first argument says how from the start: a name of FAULTS, or `none`. At the signal the file `fault` in the node's
 folder says it.
@@ -63,7 +63,7 @@ def _drop_overrides() -> None:
 
 
 def main() -> None:
-    """Fail as told, and be the product."""
+    """Set up the requested fault, and run the node."""
     fault, folder = sys.argv[1], Path(sys.argv[2])
     if fault == "other owner":
         _drop_overrides()

@@ -59,8 +59,9 @@ class Asked:
 
 @dataclass(frozen=True, eq=False, repr=False)
 class KnownCase:
-    """A case with its answers. `facts` is what the ledger must know after the last step; `trouble` says why there is
-    nothing to replay."""
+    """A case with its expected answers. `facts` is the expected final ledger state, and `trouble` explains why a
+    case cannot be replayed.
+    """
 
     id: str
     asked: Sequence[Asked] = ()
@@ -69,7 +70,7 @@ class KnownCase:
 
     @property
     def is_large(self) -> bool:
-        """Whether it is replayed by itself, on a network of its own, with steps at the same time."""
+        """Whether the case is large enough to be replayed on its own network, with concurrent steps."""
         return len(self.asked) >= LARGE_STEPS
 
 
@@ -93,14 +94,14 @@ def read_folder(folder: Path) -> tuple[dict[str, Any], list[Any]]:
 
 
 def name_of(raw: Any, place: int) -> str:
-    """What to call a case: its id, or its place in the list."""
+    """Return a case's name: its id, or else its position in the list."""
     return str(raw["id"]) if isinstance(raw, dict) and raw.get("id") else f"case {place}, without an id"
 
 
 def read_case(
     folder: Path, about: Mapping[str, Any], name: str, raw: Any, adapter: type[Adapter]
 ) -> KnownCase:
-    """A case, ready to be replayed; or with the reason why it is not."""
+    """Parse a case for replay. If it cannot be replayed, the result has the reason."""
     try:
         if not isinstance(raw, dict):
             raise NotReplayable("expected an object")
@@ -324,7 +325,7 @@ def _time_ms(said: Mapping[str, Any]) -> int | None:
 
 
 def milliseconds(text: str) -> int:
-    """Since 1970; without a zone, in UTC. Raises ValueError."""
+    """Parse a time as milliseconds since 1970, in UTC if it has no time zone. Raises ValueError."""
     moment = datetime.fromisoformat(text)
     moment = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
     return (moment - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(milliseconds=1)

@@ -47,7 +47,7 @@ class Outcome:
 
 @dataclass
 class Replayed:
-    """All cases of a folder, and how long the steps of large ones took."""
+    """The outcomes of all cases in a folder, with the step timings of the large cases."""
 
     outcomes: list[Outcome]
     large_steps: int = 0

@@ -1,4 +1,4 @@
-"""What `scripts/cases` says: a JSON object for programs, a short table for people."""
+"""The output of `scripts/cases`, as JSON or as a short table."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from scripts.known_answers.replaying import Outcome
 
 
 def as_json(outcomes: Sequence[Outcome]) -> dict[str, Any]:
-    """`agree` counts cases, so that it and the two lists add up to `cases`. `refusals` says who refused which step."""
+    """Return the report as JSON. `agree` and the two lists add up to `cases`. `refusals` says who rejected which
+    step.
+    """
     replayed = [one for one in outcomes if not one.trouble]
     refusals = [
         {"case": one.case.id, "step": step.number, "by": answer.by, "code": answer.code}
@@ -34,7 +36,7 @@ def as_json(outcomes: Sequence[Outcome]) -> dict[str, Any]:
 
 
 def show(value: dict[str, Any], console: Console) -> None:
-    """The differences, one a line, and the sums."""
+    """Print the differences, one per line, and the totals."""
     rows: list[tuple[object, ...]] = [
         (one["case"], _where(difference), difference["expected"], difference["answered"])
         for one in value["differ"]

@@ -1,4 +1,4 @@
-"""One folder of cases for several applications: each case is answered by the first whose adapter knows its files."""
+"""Replay a folder of cases for several applications. Each case goes to the first adapter that recognises its files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _WHOSE: Final = "whose"
 
 
 def shared(adapters: Sequence[type[Adapter]]) -> type[Adapter]:
-    """An adapter that hands each case to one of these."""
+    """Return an adapter that delegates each case to one of these adapters."""
 
     class Shared(_Shared):
         among = tuple(adapters)
@@ -34,7 +34,9 @@ class _Shared(Adapter):
 
     @classmethod
     def steps(cls, case: Case) -> Sequence[Mapping[str, Any]] | None:
-        """As the first says that knows the case. Raises NotReplayable where none does, with what each says."""
+        """Parse the steps with the first adapter that recognises the case. If none does, raise NotReplayable with
+        their reasons.
+        """
         reasons = []
         for adapter in cls.among:
             try:
@@ -59,7 +61,7 @@ class _Shared(Adapter):
         return _whose(cls, step.case).thing(step)
 
     async def begin(self, cases: Sequence[Case]) -> None:
-        """Only those adapters begin that have a case."""
+        """Initialise only the adapters that have a case."""
         theirs: dict[type[Adapter], list[Case]] = defaultdict(list)
         for case in cases:
             theirs[_whose(type(self), case)].append(case)

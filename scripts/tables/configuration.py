@@ -14,7 +14,7 @@ UNITS = (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10))
 
 
 def page() -> str:
-    """A heading, a sentence and a table for each section."""
+    """Generate the configuration reference, with a heading, a description and a table for each section."""
     return "\n\n".join(
         f"## `[{name}]`\n\n{prose(kind.__doc__ or '')}\n\n{_keys(kind)}" for name, kind in SECTIONS.items()
     )

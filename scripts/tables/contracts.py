@@ -41,7 +41,7 @@ PLACES: Final = {Rank.TAKES_RIGHTS: "Runs first in its block.", Rank.USES_RIGHTS
 
 
 def operations() -> str:
-    """A section for each contract that every network has."""
+    """Generate the operation reference, with a section for each shared contract."""
     return "\n\n".join(_section(contract) for contract in CONTRACTS if contract.operations)
 
 
@@ -139,7 +139,7 @@ def duration(value_ms: int) -> str:
 
 
 def decisions() -> str:
-    """The decision table, with what each of its conditions asks."""
+    """Generate the access decision table, with the meaning of each condition."""
     rows = []
     for number, row in enumerate(TABLE.rows, 1):
         asked = prose(CONDITIONS[row.condition].__doc__ or "")
@@ -161,7 +161,7 @@ def changes() -> str:
 
 
 def terms() -> str:
-    """The settings of a network."""
+    """Generate the table of network settings."""
     rows = []
     for name in settings.Settings.__struct_fields__:
         value = getattr(settings.DEFAULTS, name)

@@ -10,7 +10,7 @@ from scripts.tables.markdown import prose, table
 
 
 def page() -> str:
-    """A section for each area of the catalogue, then one for each application."""
+    """Generate the error reference, with a section for each area of the catalogue and for each application."""
     areas: dict[str, list[tuple[str, str, str]]] = {}
     for module in MODULES:
         for title, area in module.AREAS.items():

@@ -26,7 +26,7 @@ HARMLESS: Final = frozenset({"current", "remove", "standing"})
 
 
 class Outcomes(NamedTuple):
-    """Codes of the catalogue and names of events, sorted."""
+    """The sorted error codes and event names that a handler can produce."""
 
     refusals: tuple[str, ...]
     events: tuple[str, ...]

@@ -10,7 +10,7 @@ _PAGE = re.compile(r"\b(docs/(?:[a-z0-9_-]+/)*([a-z0-9_-]+\.md))")
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """A table. Its cells are Markdown themselves, of one line each."""
+    """Format a Markdown table. Each cell must be one line of Markdown."""
     lines = [header, ["---"] * len(header), *rows]
     return "\n".join(f"| {' | '.join(cell.replace('|', chr(92) + '|') for cell in line)} |" for line in lines)
 

@@ -33,7 +33,7 @@ def others() -> str:
 
 
 def imports() -> str:
-    """Code that tells type checkers what `sdk.<application>` is."""
+    """Generate the imports that tell type checkers what `sdk.<application>` is."""
     names = plugins.names()
     lines = [
         f"    from {plugin.package} import {plugin.manifest.client} as {name}"

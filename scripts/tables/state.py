@@ -50,7 +50,7 @@ def slots() -> dict[bytes, tuple[Contract, Slot[Any]]]:
 
 
 def page() -> str:
-    """A row for each family, in the order of prefixes."""
+    """Generate the state key table, with one row for each key prefix, sorted by prefix."""
     told = families()
     rows = []
     for prefix, (contract, slot) in sorted(slots().items()):
@@ -59,7 +59,7 @@ def page() -> str:
             slot.parts,
             slot.kind.__name__,
         ):
-            raise ValueError(f"contracts/kernel/keys.py says something else of {prefix!r} than {slot}")
+            raise ValueError(f"the comment on {prefix!r} in contracts/kernel/keys.py does not match {slot}")
         key = " ".join([f"`{_shown(prefix)}`", *(f"{name}:{width}" for name, width in family.parts)])
         said = family.said or (slot.kind.__doc__ or "").strip().partition("\n")[0].rstrip(".")
         value = f"{slot.kind.__name__} [{', '.join(slot.kind.__struct_fields__)}]"

@@ -265,7 +265,7 @@ async def reach_time(folder: Path, time_ms: int, timeout_s: float = CLOCK_TIMEOU
             async with asyncio.timeout(timeout_s):
                 await reach(sessions, time_ms)
         except TimeoutError:
-            raise Refused("clock.not_followed", f"no block of the new time in {timeout_s:g} s") from None
+            raise Refused("clock.not_followed", f"no block had the new time after {timeout_s:g} s") from None
 
 
 async def wait_healthy(node: NodeFolder, mark: ProcessMark, *, only_answering: bool = False) -> None:
@@ -354,7 +354,7 @@ def _build(
     configs = [founding.join(folder / f"node-{index}", genesis, cards, {}) for index in range(len(places))]
     if begins_ms is not None:
         if not all(on_loopback(config) for config in configs):
-            raise Refused("clock.real_network", "it cannot begin at another time")
+            raise Refused("clock.real_network", "only a cluster on loopback can start at a simulated time")
         begin_clock(folder / CLOCK_FILE, genesis.chain_id, begins_ms)
     for index, config in enumerate(configs):
         init_stores(config)

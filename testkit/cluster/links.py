@@ -116,7 +116,7 @@ class Link:
         """The one-way delay. A change does not affect bytes that are already in flight."""
 
     async def start(self) -> int:
-        """Listen, and return the port."""
+        """Start the proxy's listener on loopback, and return its port."""
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(lambda: _Accepted(self), LOOPBACK, 0)
         return int(self._server.sockets[0].getsockname()[1])
@@ -203,7 +203,7 @@ class Network:
         self.ports: dict[tuple[int, int], int] = {}
 
     async def start(self) -> None:
-        """Listen for every pair."""
+        """Start a proxy for every pair of nodes."""
         for pair, link in self._links.items():
             self.ports[pair] = await link.start()
 
@@ -227,7 +227,7 @@ class Network:
             link.heal()
 
     def stop(self) -> None:
-        """End every link."""
+        """Stop all proxies."""
         for link in self._links.values():
             link.stop()
 

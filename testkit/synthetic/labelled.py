@@ -72,7 +72,7 @@ class _Story:
         self._patient = numbers.uuid()
 
     def entries(self) -> list[tuple[_Resource, set[str]]]:
-        """The patient first, then one group after the other; links never lead forward."""
+        """Return the patient's entry, then each group's entries. References point only to earlier entries."""
         groups: list[Callable[[], list[tuple[_Resource, set[str]]]]] = [
             self._labels, self._codes, self._confidentiality, self._linked, self._texts, self._harmless,
         ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""Invented patients: FHIR R4 transaction bundles, the same bytes for the same seed, everywhere and always.
+"""Generate synthetic patients as FHIR R4 transaction bundles. A seed produces the same bytes on every platform.
 
 For demonstrations, tests and benchmarks where real exports are absent. Nothing here comes from a real person. No
 clock and no library generator of random numbers: the numbers are SHA-256 of seed and counter, so they cannot change
@@ -49,7 +49,7 @@ _Resource = dict[str, Any]
 
 
 def generate_bundle(seed: int, resources: int = RESOURCES_DEFAULT) -> bytes:
-    """One patient as a transaction bundle with exactly `resources` entries (at least RESOURCES_MIN).
+    """Generate one patient as a transaction bundle with exactly `resources` entries (at least RESOURCES_MIN).
 
     The seed also picks the layout: four consecutive seeds show all of them.
     """
@@ -73,7 +73,7 @@ def generate_bundle(seed: int, resources: int = RESOURCES_DEFAULT) -> bytes:
 
 
 def generate_population(seed: int, patients: int, resources: int = RESOURCES_DEFAULT) -> tuple[bytes, ...]:
-    """`patients` bundles of different patients; their sizes lie between half and one and a half of `resources`."""
+    """Generate `patients` bundles of different patients, each with 0.5 to 1.5 times `resources` entries."""
     numbers = Numbers(f"population/{seed}")
     first = numbers.below(2**48) // len(LAYOUTS) * len(LAYOUTS)
     sizes = [max(RESOURCES_MIN, resources // 2 + numbers.below(resources + 1)) for _ in range(patients)]

@@ -15,7 +15,7 @@ UCUM: Final = "http://unitsofmeasure.org"
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """What can be measured: LOINC code, UCUM unit, and the values low, low + step, ... high."""
+    """An observation type: its LOINC code, its UCUM unit, and its values from low to high in equal steps."""
 
     code: str
     display: str

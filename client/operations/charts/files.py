@@ -146,7 +146,11 @@ async def send(
     room = await vault_room(rpc.urls[0], rpc.token, rpc.tls)
     sealed_bytes = envelope_bytes(size)
     if size > FILE_BYTES_MAX or sealed_bytes > room.envelope_bytes_max:
-        raise Refused("sealing.too_large", f"{source}: {size} bytes; a file has at most {FILE_BYTES_MAX}")
+        raise Refused(
+            "sealing.too_large",
+            f"{source}: {size} bytes; a file has at most {FILE_BYTES_MAX}, and this vault accepts "
+            f"{room.envelope_bytes_max} after encryption",
+        )
     author = await author_of(session)
     place = await place_for(session, patient, classes, class_map)
     about = part2_notice.labelled(header or header_of(source), classes)

@@ -25,7 +25,9 @@ INVITED_MS: Final = DAY_MS
 
 
 class UnfoundedLine(NamedTuple):
-    """An institution's counts of writes without a basis in the current period, and when its ban ends (0 if none)."""
+    """An institution's counts of records written without a basis in the current period, and when its write ban ends
+    (0 if none).
+    """
 
     institution: bytes
     written: int
