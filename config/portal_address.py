@@ -66,7 +66,7 @@ async def require_pages(url: str, tls: ssl.SSLContext | None = None) -> None:
             if answer.status != 200 or answer.content_type != "text/html":
                 raise Refused("portal.missing", url)
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise Refused("rpc.unreachable", f"{url}: {error or 'no answer'}") from None
+        raise Refused("rpc.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
 
 def _named(hosts: list[str], port: int) -> str:

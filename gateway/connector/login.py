@@ -97,7 +97,7 @@ class Login:
         except aiohttp.ClientSSLError as error:
             raise Refused("following.untrusted", str(error.__cause__ or error)[:300]) from None
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise Refused("following.unreachable", f"{address}: {error or 'no answer'}") from None
+            raise Refused("following.unreachable", f"{address}: {str(error) or 'no answer'}") from None
 
     def _posted(self, address: str) -> _RequestContextManager:
         form = {

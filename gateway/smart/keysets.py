@@ -48,7 +48,7 @@ class Fetcher:
             ) as answer:
                 return await read_object(answer, url)
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise Refused("smart.unreachable", f"{url}: {error or 'no answer'}") from None
+            raise Refused("smart.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
     async def keys(self, url: str, lacking: str | None = None) -> KeySet:
         """Return the key set at a URL, refreshing the cache if it lacks the key id `lacking`.

@@ -190,7 +190,7 @@ class OpenIdProvider:
             ) as answer:
                 return await read_object(answer, url)
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise Refused("smart.unreachable", f"{url}: {error or 'no answer'}") from None
+            raise Refused("smart.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
     async def _claims(self, tokens: dict[str, Any], attempt: Attempt) -> Mapping[str, Any]:
         raw = tokens.get("id_token")
