@@ -97,7 +97,7 @@ if TYPE_CHECKING:
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
     from consilium.runtime.files import (
         SECRET_MODE,
-        alone as exclusive_lock,
+        exclusive_folder_lock as exclusive_lock,
         names_in,
         read_bounded,
         write_atomically,

@@ -17,7 +17,7 @@ from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.ledger.errors import Refused
 from consilium.runtime.display_names import KnownName, sanitise_name
 from consilium.runtime.edited_files import read_edited
-from consilium.runtime.files import alone
+from consilium.runtime.files import exclusive_folder_lock
 
 BOOK_VARIABLE: Final = "CONSILIUM_NAMES"
 BOOK_BYTES_MAX: Final = 1024 * 1024
@@ -84,7 +84,7 @@ class AddressBook:
 
     def _change(self, change: Callable[[Sequence[str]], list[str]]) -> None:
         private_folder(self.path.parent)
-        with alone(self.path.parent):
+        with exclusive_folder_lock(self.path.parent):
             before = self._lines()
             after = change(before)
             if after != before:

@@ -21,7 +21,7 @@ from consilium.config.loader import CONFIG_BYTES_MAX, fields_of, load_config, to
 from consilium.config.sections import SECTIONS
 from consilium.ledger.errors import Refused
 from consilium.runtime.edited_files import read_edited
-from consilium.runtime.files import alone, write_atomically
+from consilium.runtime.files import exclusive_folder_lock, write_atomically
 
 _HEADER: Final = re.compile(r"\s*\[{1,2}\s*([^\[\]]+?)\s*\]")
 
@@ -36,7 +36,7 @@ def change_config(
     Raises:
         Refused: `config.*` if a value is invalid. The file is then unchanged.
     """
-    with alone(path.parent):
+    with exclusive_folder_lock(path.parent):
         text = read_edited(path, CONFIG_BYTES_MAX).decode("utf-8", errors="surrogateescape")
         for key, value in changes.items():
             text = _changed(path, text, key, value)

@@ -18,7 +18,7 @@ from consilium.client.wallet import HeldWallet, Wallet, load
 from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import FileVersion, mark, read_secret
+from consilium.runtime.files import FileVersion, change_marker, read_secret
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 
 LOOK_EVERY_S: Final = 2.0
@@ -110,5 +110,5 @@ def _marks(config: Config) -> list[FileVersion]:
     found, kept = [], config.custodian.passphrase_file
     for path in (wallet_path(config), *([config.folder / kept] if kept else [])):
         with contextlib.suppress(OSError):
-            found.append(mark(path))
+            found.append(change_marker(path))
     return found

@@ -19,7 +19,7 @@ from typing import Final
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config, read_ports
 from consilium.ledger.errors import Refused
-from consilium.runtime.net.ports import is_free, is_here
+from consilium.runtime.net.ports import is_free, is_local_host
 
 PROC: Final = Path("/proc")
 LISTENING: Final = "0A"
@@ -39,14 +39,14 @@ def port_faults(config: Config) -> Iterator[tuple[str, Refused]]:
     local.
     """
     for name, what, section in (("p2p", "for nodes", config.p2p), ("rpc", "of the RPC", config.rpc)):
-        if not is_here(section.host):
+        if not is_local_host(section.host):
             detail = f"[{name}] host: {section.host} is not an address or host name of this machine"
             yield name, Refused("config.invalid_value", detail)
         elif section.port and not is_free(section.host, section.port):
-            yield name, Refused("config.port_taken", taken(section.port, what))
+            yield name, Refused("config.port_taken", describe_port_conflict(section.port, what))
 
 
-def taken(port: int, what: str) -> str:
+def describe_port_conflict(port: int, what: str) -> str:
     """Describe a port conflict, naming the process that holds the port if it is known."""
     return f"port {port} {what} is taken by {holder_of(port) or 'another program'}"
 

@@ -19,7 +19,7 @@ from consilium.ledger.errors import Refused
 
 
 @dataclass(frozen=True, slots=True)
-class Destroyed:
+class IdentityErasureResult:
     """What was erased: the journal's person entry, the number of import entries, and the wallet file."""
 
     person: bool
@@ -27,7 +27,7 @@ class Destroyed:
     wallet: Path | None
 
 
-def destroy_mapping(folder: Path, identity: bytes, *wallets: Path) -> Destroyed:
+def destroy_mapping(folder: Path, identity: bytes, *wallets: Path) -> IdentityErasureResult:
     """Erase an account's (16 bytes) mapping from the node's journal and the wallet folders. Safe to repeat after a
     crash.
 
@@ -36,13 +36,13 @@ def destroy_mapping(folder: Path, identity: bytes, *wallets: Path) -> Destroyed:
     """
     path = folder / JOURNAL_FILE
     if not path.exists():
-        return Destroyed(person=False, imports=0, wallet=None)
+        return IdentityErasureResult(person=False, imports=0, wallet=None)
     journal = IntakeJournal(path)
     person = journal.person(identity)
     # Delete the wallet first, because its file name comes from the journal.
     removed = [] if person is None else [_remove(wallet_path(one, person)) for one in wallets]
     wallet = next(filter(None, removed), None)
-    return Destroyed(person is not None, journal.forget(identity), wallet)
+    return IdentityErasureResult(person is not None, journal.forget(identity), wallet)
 
 
 def _remove(path: Path) -> Path | None:

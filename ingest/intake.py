@@ -125,7 +125,7 @@ class _OpenWallets:
     def at(self, path: Path) -> Wallet:
         """Return the wallet, reloading it if its file has changed. Raises Refused `wallet.*`."""
         try:
-            mark = files.mark(path)
+            mark = files.change_marker(path)
         except OSError:  # Loading the wallet raises the proper error.
             return wallets.load(path, self._passphrase)
         return self._opened(path, mark)
@@ -167,7 +167,7 @@ class FolderAccounts:
 
     def patient(self, key: PatientKey) -> Wallet:
         """Return the patient's wallet, creating it if necessary. Raises Refused `wallet.*`."""
-        with files.alone(self._folder):  # Concurrent imports must not create two wallets.
+        with files.exclusive_folder_lock(self._folder):  # Concurrent imports must not create two wallets.
             path = self.path(key)
             if path.exists():
                 return self._opened.at(path)

@@ -7,12 +7,12 @@ import json
 
 from consilium.client.session import Session
 from consilium.ingest.classification.classifier import Author
-from consilium.ingest.classification.links import Sourced, links_of, named_classes
+from consilium.ingest.classification.links import SourcedResource, links_of, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.payloads import Prepared, prepare
+from consilium.ingest.payloads import PreparedPayloads, prepare
 from consilium.ingest.validation.bundle import Bundle
 
 
@@ -24,20 +24,22 @@ class ImportClassifier:
         self._programs = Part2Lookup(session)
         self._earlier = EarlierClasses(journal, session.wallet)
         self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
-        self._last: tuple[Bundle, list[Sourced]] | None = None
+        self._last: tuple[Bundle, list[SourcedResource]] | None = None
 
-    async def prepare(self, bundle: Bundle, patient: bytes) -> Prepared:
+    async def prepare(self, bundle: Bundle, patient: bytes) -> PreparedPayloads:
         """Classify a bundle's entries. `patient` is the account id or a placeholder for it."""
         author = await self._programs.author_of(bundle)
         return await asyncio.to_thread(self._prepare, bundle, patient, author)
 
-    async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
+    async def note(self, bundle: Bundle, patient: bytes, prepared: PreparedPayloads) -> None:
         """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
         crash.
         """
         await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
 
-    def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:
+    def remember(
+        self, bundle: Bundle, patient: bytes, prepared: PreparedPayloads
+    ) -> dict[str, tuple[int, ...]]:
         """Remember a bundle's categories for later files of this run, and return them by reference name."""
         named = named_classes(
             self._sourced(bundle), [found.classes for found in prepared.classified], self.table
@@ -45,7 +47,7 @@ class ImportClassifier:
         self._met.setdefault(patient, {}).update(named)
         return named
 
-    def _prepare(self, bundle: Bundle, patient: bytes, author: Author) -> Prepared:
+    def _prepare(self, bundle: Bundle, patient: bytes, author: Author) -> PreparedPayloads:
         references = {
             one for sourced in self._sourced(bundle) for one in links_of(sourced.resource, self.table)
         }
@@ -53,8 +55,11 @@ class ImportClassifier:
         resources = [sourced.resource for sourced in self._sourced(bundle)]
         return prepare(bundle, self.table, author, known, resources=resources, obeys=True)
 
-    def _sourced(self, bundle: Bundle) -> list[Sourced]:
+    def _sourced(self, bundle: Bundle) -> list[SourcedResource]:
         """Return the bundle's parsed entries. The last bundle is cached because it is needed several times."""
         if self._last is None or self._last[0] is not bundle:
-            self._last = bundle, [Sourced(entry.full_url, json.loads(entry.raw)) for entry in bundle.entries]
+            self._last = (
+                bundle,
+                [SourcedResource(entry.full_url, json.loads(entry.raw)) for entry in bundle.entries],
+            )
         return self._last[1]

@@ -20,7 +20,7 @@ from consilium.client.operations.records.records import Payload
 from consilium.contracts.records.records import BUNDLE_RECORDS_MAX
 from consilium.ingest.classification.classifier import NOT_PART2, Author, Classified, authors_of, classify
 from consilium.ingest.classification.contained import extract_contained
-from consilium.ingest.classification.links import Sourced
+from consilium.ingest.classification.links import SourcedResource
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ingest.validation.periods import data_period
@@ -31,7 +31,7 @@ _RELATED: Final = ("encounter", "context", "partOf", "basedOn", "hasMember", "de
 
 
 @dataclass(frozen=True, slots=True)
-class Prepared:
+class PreparedPayloads:
     """A bundle's payloads and the classification of each entry.
 
     The entries' payloads come first, followed by the resources extracted from sensitive documents (`contained`).
@@ -49,7 +49,7 @@ def prepare(
     *,
     resources: Sequence[Mapping[str, Any]] | None = None,
     obeys: bool = False,
-) -> Prepared:
+) -> PreparedPayloads:
     """Classify a bundle and build the payloads for `client.operations.records.records.import_records`.
 
     `author` and `known` are as for `classify`. `resources` are the parsed entries, if available. Set `obeys` if the
@@ -69,7 +69,7 @@ def prepare(
         resources = [json.loads(entry.raw) for entry in bundle.entries]
     classified = classify(
         [
-            Sourced(entry.full_url, resource)
+            SourcedResource(entry.full_url, resource)
             for entry, resource in zip(bundle.entries, resources, strict=True)
         ],
         table,
@@ -88,7 +88,7 @@ def prepare(
         Payload(entry.raw, header_of(entry, resource, found, names), found.classes, entry.record)
         for entry, resource, found in (*entries, *((one.entry, one.resource, one.found) for one in freed))
     )
-    return Prepared(payloads, tuple(classified))
+    return PreparedPayloads(payloads, tuple(classified))
 
 
 def header_of(

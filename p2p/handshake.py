@@ -73,7 +73,7 @@ def read_welcome(raw: bytes) -> Welcome:
         raise PeerFault(f"cannot decode the peer's welcome: {refusal.code}", GARBAGE_WEIGHT) from None
 
 
-def judge(greeting: Hello, chain_id: bytes) -> Verdict:
+def evaluate_hello(greeting: Hello, chain_id: bytes) -> Verdict:
     """Return the verdict on a hello's protocol version and chain."""
     if greeting.version != PROTOCOL_VERSION:
         return Verdict.WRONG_VERSION

@@ -76,7 +76,7 @@ class InviteeRequestFailed(Exception):
 async def visit(key: SigningKey, chain_id: bytes, host: bytes, address: Address, frame: bytes) -> bytes:
     """Send `frame` as the invitee with this key to the node with the key `host`, and return its response.
 
-    Raises NotReceived.
+    Raises InviteeRequestFailed.
     """
     if len(frame) > FRAME_BYTES_MAX:
         raise ValueError(f"a frame of {len(frame)} bytes; the limit is {FRAME_BYTES_MAX}")

@@ -30,7 +30,7 @@ from consilium.ledger.errors import PeerFault, Refused
 from consilium.p2p.connection import ABOUT_CHARS_MAX, Connection, sanitise_about
 from consilium.p2p.dialer import Dialer
 from consilium.p2p.frame import GARBAGE_WEIGHT, KIND_MAX, Lane, Message, check_limits
-from consilium.p2p.handshake import Verdict, judge, read_hello, welcome
+from consilium.p2p.handshake import Verdict, evaluate_hello, read_hello, welcome
 from consilium.p2p.invitees import Attend, InviteeGate
 from consilium.p2p.listener import Host, Listener, Serve
 from consilium.p2p.metrics import MeshMetrics, PeerStatus
@@ -350,7 +350,7 @@ class Mesh:
         if raw is None:
             raise PeerFault("the peer sent a heartbeat before its hello", GARBAGE_WEIGHT)
         hello = read_hello(raw)
-        verdict = judge(hello, self._chain_id)
+        verdict = evaluate_hello(hello, self._chain_id)
         peer = self._peers.get(key)
         if peer is None and key in self._visitors.keys:
             await connection.send(welcome(self._chain_id, verdict))

@@ -27,7 +27,7 @@ import msgspec
 
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import alone, read_bounded, write_atomically
+from consilium.runtime.files import exclusive_folder_lock, read_bounded, write_atomically
 
 CLOCK_VARIABLE: Final = "CONSILIUM_TEST_CLOCK"
 CLOCK_BYTES_MAX: Final = 1_024
@@ -115,7 +115,7 @@ class ForwardClock:
         """Advance the network's clock and return the new time. Raises `Refused` (`clock.bad_step`)."""
         if self._chain_id is None:
             raise ValueError("the clock needs a chain id before it can be advanced")
-        with alone(self._path.parent):  # two programs may do this at the same time
+        with exclusive_folder_lock(self._path.parent):  # two programs may do this at the same time
             ahead_ms = self.ahead_ms + ms
             if ms < 0 or ahead_ms > AHEAD_MS_MAX:
                 raise Refused(

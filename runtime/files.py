@@ -58,7 +58,7 @@ def read_bounded(path: Path, bytes_max: int) -> bytes:
 
 
 @contextmanager
-def alone(folder: Path) -> Iterator[None]:
+def exclusive_folder_lock(folder: Path) -> Iterator[None]:
     """Hold an exclusive lock on a folder, so that concurrent read-modify-write updates of its files do not lose
     changes.
     """
@@ -83,7 +83,7 @@ def write_atomically(path: Path, raw: bytes, mode: int = 0o644) -> None:
     sync_folder(path.parent)
 
 
-def mark(path: Path) -> FileVersion:
+def change_marker(path: Path) -> FileVersion:
     """Return a marker that changes whenever a file, or a folder's list of names, changes. Raises OSError."""
     found = path.stat()
     return found.st_mtime_ns, found.st_size, found.st_ino

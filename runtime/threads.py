@@ -166,7 +166,7 @@ async def in_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs)
         raise
 
 
-async def checked(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+async def in_verification_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
     """Run CPU-bound work that needs no disk, such as signature checks and decoding, in the verification pool."""
     return await asyncio.get_running_loop().run_in_executor(_checking, partial(work, *args, **kwargs))
 

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from consilium.formats.csv_reader import read_table
-from consilium.ingest.classification.classifier import Sourced, classify
+from consilium.ingest.classification.classifier import SourcedResource, classify
 
 PROJECT: Final = Path(__file__).resolve().parent.parent
 LISTS: Final = PROJECT / "tests" / "data"
@@ -143,7 +143,7 @@ def _caught(rows: list[Row], resources: list[dict[str, Any]], name: Any) -> Shar
 
 
 def _classes(resources: Iterable[dict[str, Any]]) -> list[tuple[str, ...]]:
-    return [one.names for one in classify([Sourced(None, resource) for resource in resources])]
+    return [one.names for one in classify([SourcedResource(None, resource) for resource in resources])]
 
 
 def _entry(row: Row) -> dict[str, Any]:
@@ -190,7 +190,9 @@ def divided(folder: Path) -> str:
             entries = json.loads(path.read_bytes()).get("entry", [])
         except ValueError:  # The file is a test case for invalid input.
             continue
-        sourced = [Sourced(one.get("fullUrl"), one["resource"]) for one in entries if "resource" in one]
+        sourced = [
+            SourcedResource(one.get("fullUrl"), one["resource"]) for one in entries if "resource" in one
+        ]
         records += len(sourced)
         for one, found in zip(sourced, classify(sourced), strict=True):
             counted.update(found.names)

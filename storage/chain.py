@@ -35,7 +35,7 @@ from consilium.storage.events import (
     read_events_of_kinds,
 )
 from consilium.storage.height import TIP_BYTES_MAX, SeenAt, Tip, height_writes, place_in, seen_in
-from consilium.storage.kv import KeyValue, Write, sought
+from consilium.storage.kv import KeyValue, Write, get_without_compaction
 from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.state import NODE_CACHE_BYTES, VALUE_CACHE_BYTES, StateAt, StateStore
 
@@ -230,7 +230,7 @@ class ChainStore:
         """Return a transaction's height and receipt index, or None if it is unknown or predates the replay window
         before `base`.
         """
-        raw = sought(self._store, schema.TRANSACTION + transaction)
+        raw = get_without_compaction(self._store, schema.TRANSACTION + transaction)
         return None if raw is None else place_in(raw)
 
     def seen_since(self, time_ms: int) -> Iterator[SeenAt]:

@@ -25,7 +25,7 @@ class CloseGuard:
         self.closed = False
 
     def __enter__(self) -> None:
-        """Enter the guard. Raises GateClosed if it is closed."""
+        """Enter the guard. Raises GuardClosed if it is closed."""
         self._inside.append(None)
         if self.closed:
             self.__exit__()

@@ -84,7 +84,7 @@ class KeyValue(KeyValueReader, Protocol):
         ...
 
 
-def sought(reader: KeyValueReader, key: bytes) -> bytes | None:
+def get_without_compaction(reader: KeyValueReader, key: bytes) -> bytes | None:
     """Read a key like `reader.get`, without triggering compactions. Use it for millions of evenly spread keys.
 
     LevelDB counts each `get` that misses a table and compacts it after a thousand, at about 200 MB of work. Evenly

@@ -72,7 +72,7 @@ class Promises(Protocol):
         ...
 
 
-class MemoryPromises:
+class MemoryVoteLog:
     """An in-memory vote log for the simulator, in which every completed write survives a crash."""
 
     __slots__ = ("kept", "votes")

@@ -34,7 +34,7 @@ HISTORY_BATCH: Final = 4_096
 _runs_decoder = msgspec.msgpack.Decoder(list[tuple[int, int]])
 
 
-class Wanted(NamedTuple):
+class MissingBlock(NamedTuple):
     """The next block that is missing: its height and hash."""
 
     height: int
@@ -136,7 +136,7 @@ class Staging:
 
     # ---- the blocks
 
-    def wanted_block(self, certified: Certified) -> Wanted | None:
+    def wanted_block(self, certified: Certified) -> MissingBlock | None:
         """The highest block that is missing below the certified header; None where they lead down to genesis.
 
         Raises Refused `snapshot.wrong_chain` where they lead to another genesis.
@@ -145,7 +145,7 @@ class Staging:
         while height > 0:
             low = next((low for low, high in self._runs if low <= height <= high), None)
             if low is None or self.block(height).hash != expected:
-                return Wanted(height, expected)
+                return MissingBlock(height, expected)
             height, expected = low - 1, self.block(low).header.parent
         if expected != self._genesis.hash:
             raise Refused("snapshot.wrong_chain", "its blocks lead to another genesis")

@@ -26,9 +26,9 @@ from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.cache import GenerationCache
 from consilium.storage.dirty_branches import DirtySnapshot
 from consilium.storage.key_filter import EVERYTHING, KeyFilter
-from consilium.storage.kv import KeyValue, KeyValueReader, Write, sought
+from consilium.storage.kv import KeyValue, KeyValueReader, Write, get_without_compaction
 from consilium.storage.snapshot import StateSnapshot
-from consilium.storage.trie import Later, Moves, TrieAt, TrieStore, Undo, last_height, read_moves
+from consilium.storage.trie import Moves, TrieAt, TrieHistoryReaders, TrieStore, Undo, last_height, read_moves
 
 NODE_CACHE_BYTES: Final = 256 * 1024 * 1024
 """The default trie cache size, which holds all nodes for two million keys."""
@@ -108,7 +108,7 @@ class StateStore:
             epoch = self._epoch
             value = self._values.get(path, _MISSING)
         if value is _MISSING:
-            value = _value_in(sought(self._store, schema.STATE + path), key)
+            value = _value_in(get_without_compaction(self._store, schema.STATE + path), key)
             with self._lock:
                 # A commit since then has put its own values here, and this one may be older.
                 if epoch == self._epoch:
@@ -201,7 +201,7 @@ class StateStore:
 
         `path` restricts it to one key.
         """
-        return TrieAt(height, snapshot, waiting, Later(self._moves_of, self._undo_of), path)
+        return TrieAt(height, snapshot, waiting, TrieHistoryReaders(self._moves_of, self._undo_of), path)
 
     def snapshot(self, height: int) -> StateSnapshot:
         """Take a snapshot of the state at the tip's height. The caller must close it."""
@@ -251,7 +251,7 @@ class StateStore:
             for path in [path for path in left if path in overwritten]:
                 found[left.pop(path)] = overwritten[path]
         for path, key in left.items():
-            found[key] = _value_in(sought(snapshot, schema.STATE + path), key)
+            found[key] = _value_in(get_without_compaction(snapshot, schema.STATE + path), key)
         return [found[key] for key in keys]
 
     def _undo_of(self, height: int, snapshot: KeyValueReader) -> Undo:

@@ -28,7 +28,7 @@ from consilium.ledger.trie_proof import DEPTH_MAX, VALUE_TAG
 from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.dirty_branches import DirtyBranches, DirtySnapshot
-from consilium.storage.kv import KeyValue, KeyValueReader, Write, sought
+from consilium.storage.kv import KeyValue, KeyValueReader, Write, get_without_compaction
 from consilium.storage.node_cache import NodeCache
 
 BRANCHES_OF_CACHE: Final = 2
@@ -52,7 +52,7 @@ class Undo(NamedTuple):
     paths: Sequence[bytes]
 
 
-class Later(NamedTuple):
+class TrieHistoryReaders(NamedTuple):
     """The functions that read a height's moves and undo data from a given source."""
 
     moves: Callable[[int, KeyValueReader], Moves]
@@ -202,7 +202,7 @@ class TrieAt:
         height: int,
         snapshot: KeyValueReader,
         waiting: DirtySnapshot,
-        later: Later,
+        later: TrieHistoryReaders,
         path: bytes | None = None,
     ) -> None:
         self._snapshot = snapshot
@@ -285,7 +285,7 @@ def _set(children: dict[int, NodeRef], slot: int, ref: NodeRef | None) -> None:
 
 
 def _branch_in(source: KeyValueReader, key: bytes) -> bytes | None:
-    row = sought(source, schema.BRANCH + key)
+    row = get_without_compaction(source, schema.BRANCH + key)
     return None if row is None else BRANCH_HEAD + row
 
 

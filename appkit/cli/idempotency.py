@@ -31,7 +31,7 @@ from consilium.client.transactions.outbox import Outbox, Outcome
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import TRANSACTION_BYTES_MAX
-from consilium.runtime.files import alone, read_bounded
+from consilium.runtime.files import exclusive_folder_lock, read_bounded
 
 SENT, TOLD = ".sent", ".told"
 """File suffixes for an entry whose result has not been reported to the user, and one whose result has."""
@@ -144,7 +144,9 @@ class _EntryFile:
 
     async def save(self, kept: Kept) -> None:
         private_folder(self.path.parent)
-        with alone(self.path.parent):  # If two commands run at once, only one of them submits.
+        with exclusive_folder_lock(
+            self.path.parent
+        ):  # If two commands run at once, only one of them submits.
             if (other := self.load()) is not None:
                 raise _ConcurrentEntry(other)
             write_over(self.path, msgspec.json.encode(kept), SECRET_MODE)
@@ -153,13 +155,13 @@ class _EntryFile:
         if outcome == "committed":
             self.when_told(partial(self.mark_reported, kept))
             return
-        with alone(self.path.parent):
+        with exclusive_folder_lock(self.path.parent):
             if _holds_entry(self.path, kept):
                 self.path.unlink()
 
     def mark_reported(self, kept: Kept) -> None:
         """Keep the entry only for commands that have already started, and delete old reported entries."""
-        with alone(self.path.parent):
+        with exclusive_folder_lock(self.path.parent):
             if _holds_entry(self.path, kept):
                 self.path.replace(self.path.with_suffix(TOLD))
                 self.path.with_suffix(TOLD).touch()

@@ -26,7 +26,7 @@ from rich.table import Table
 from consilium.appkit.cli import naming
 from consilium.appkit.cli.help_pages import example as example, folded
 from consilium.appkit.cli.tables import FittedTable
-from consilium.appkit.cli.timestamps import dated
+from consilium.appkit.cli.timestamps import format_timestamps
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import InvariantBroken, Refused, StoreFailed, sole_error
 from consilium.runtime import disk_errors
@@ -161,7 +161,7 @@ class Report:
             self._say({**done, "error": error_value(code, detail)})
         else:
             show(self.console)
-        words = dated(refusal.words)
+        words = format_timestamps(refusal.words)
         if self.errors.is_terminal and code not in COMPARED_CODES:
             words = naming.current().readable(words)
         self._headed("error:", "bold red", f"{code}: {words}")

@@ -18,6 +18,6 @@ def when(time_ms: int) -> str:
         return f"{time_ms} ms"
 
 
-def dated(text: str) -> str:
+def format_timestamps(text: str) -> str:
     """Replace the millisecond timestamps in a contract's message with readable dates."""
     return _MOMENT.sub(lambda found: when(int(found[1])), text)

@@ -11,7 +11,7 @@ from consilium.applications.accounts.contract import CURRENCIES, Awaited, Part, 
 from consilium.applications.accounts.errors import NO_MONEY
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.operations import queries, voucher_holder
-from consilium.applications.accounts.operations.queries import Pledged
+from consilium.applications.accounts.operations.queries import OpenPledge
 from consilium.client import Carried, Session
 from consilium.formats import money
 from consilium.ledger.api import Refused
@@ -122,7 +122,7 @@ async def waive(session: Session, subject: bytes) -> bool:
     return found is not None
 
 
-async def _waiting(session: Session, subject: bytes, programme: bytes | None = None) -> Pledged | None:
+async def _waiting(session: Session, subject: bytes, programme: bytes | None = None) -> OpenPledge | None:
     """Return the first matching pledge. Only one can be collected, because an attestation is single-use."""
     to = programme or session.identity
     return next((one for one in await client.pledged(session, subject) if one.to == to), None)

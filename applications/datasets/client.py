@@ -29,12 +29,12 @@ from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.datasets.operations.queries import (
     ListedOffer,
-    leaflet,
+    fetch_description,
     offer as look,
     offers as offers,
     order as look_order,
     orders as orders,
-    read_leaflet,
+    parse_description,
 )
 from consilium.client import (
     Act,
@@ -157,7 +157,9 @@ async def offer(
         content=None if content is None else bytes(delivery.content_of(content)),
     )
     await _submit(session, "datasets.offer", body)
-    return ListedOffer(made, contract.Offered(session.identity, body, 0, 0), read_leaflet(described.document))
+    return ListedOffer(
+        made, contract.Offered(session.identity, body, 0, 0), parse_description(described.document)
+    )
 
 
 async def publish(session: Session, described: OfferDescription) -> bytes:
@@ -300,7 +302,7 @@ async def deliver(
             missing or was not offered, or `datasets.too_few`.
     """
     known = await look_order(session, identifier)
-    fields = (await leaflet(session, known.offer)).fields
+    fields = (await fetch_description(session, known.offer)).fields
     rows = delivery.match_offered_columns(rows, fields)
     delivery.require_fields(rows, fields)
     patients = list(dict.fromkeys(row.patient for row in rows))
@@ -336,7 +338,7 @@ async def accept(
     known = await look_order(session, identifier)
     body = contract.Accept(identifier, delivery.content_of(table))
     await _dry_run(session, "datasets.accept", body)
-    delivery.require_delivered(table, (await leaflet(session, known.offer)).fields, known.people)
+    delivery.require_delivered(table, (await fetch_description(session, known.offer)).fields, known.people)
     keep(table)
     await _submit(session, "datasets.accept", body)
     return table

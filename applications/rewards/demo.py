@@ -45,21 +45,21 @@ async def tell(stage: Stage) -> None:
     teller.heading("A patient attends, and claims her reward from home")
     me = codes.new_member()
     await client.admit(clinic, programme, codes.read_card(me.card))
-    first, second = codes.new_kept(), codes.new_kept()
-    await client.confirm(clinic, [codes.read_kept(one).public for one in (first, second)])
+    first, second = codes.new_attendance_code(), codes.new_attendance_code()
+    await client.confirm(clinic, [codes.attendance_key(one).public for one in (first, second)])
     teller.tell(
         f"{PATIENT}, a fictional patient, created her own secret member code. {INSTITUTIONS[CLINIC]} "
         "admitted her, and gave her this attendance code at her appointment:"
     )
     teller.row(first)
     home = demo_actors.visitor(clinic)
-    reward = await client.earn(home, me, codes.read_kept(first))
+    reward = await client.earn(home, me, codes.attendance_key(first))
     teller.tell("At home she enters both codes. She needs no account, and receives a voucher:")
     teller.row(reward.code)
     teller.tell("Another member tries to claim with a photo of her attendance code:")
     other = codes.new_member()
     await client.admit(clinic, programme, other.id)
-    await stage.refused(client.earn(home, other, codes.read_kept(first)), *EXPECTED_ERRORS)
+    await stage.refused(client.earn(home, other, codes.attendance_key(first)), *EXPECTED_ERRORS)
 
     teller.heading("The voucher is valid only at approved places")
     take: TakeVoucher = plugins.offered("take")

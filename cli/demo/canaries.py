@@ -32,7 +32,7 @@ CHUNK_BYTES: Final = 32 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
-class Planted:
+class CanaryDocument:
     """A document with canaries, and the text of each field that contains one."""
 
     raw: bytes
@@ -40,7 +40,7 @@ class Planted:
 
 
 @dataclass(frozen=True, slots=True)
-class Sighting:
+class CanaryMatch:
     """A match: the file, the offset and the encoding in which a word was found."""
 
     file: Path
@@ -48,7 +48,7 @@ class Sighting:
     form: str
 
 
-def plant(raw: bytes, label: str) -> Planted:
+def plant(raw: bytes, label: str) -> CanaryDocument:
     """Add a unique marker word (a canary) to each free-text field of a FHIR document, so that leaks can be found.
 
     `label` makes the words differ from those of other documents.
@@ -70,7 +70,7 @@ def plant(raw: bytes, label: str) -> Planted:
         return value
 
     planted = walk(json.loads(raw), "", "")
-    return Planted(json.dumps(planted, ensure_ascii=False, indent=1).encode(), tuple(texts))
+    return CanaryDocument(json.dumps(planted, ensure_ascii=False, indent=1).encode(), tuple(texts))
 
 
 def words_in(raw: bytes) -> list[str]:
@@ -133,7 +133,7 @@ def needles_of(texts: Iterable[str], words: Iterable[str] = (STEM,)) -> dict[str
     return needles
 
 
-def find(folders: Iterable[Path], needles: Mapping[str, bytes]) -> Iterator[Sighting]:
+def find(folders: Iterable[Path], needles: Mapping[str, bytes]) -> Iterator[CanaryMatch]:
     """Yield the first occurrence of each pattern in each file below the folders."""
     for path in files_below(folders):
         seen: set[str] = set()
@@ -142,7 +142,7 @@ def find(folders: Iterable[Path], needles: Mapping[str, bytes]) -> Iterator[Sigh
                 at = -1 if form in seen else chunk.find(needle)
                 if at >= 0:
                     seen.add(form)
-                    yield Sighting(path, offset + at, form)
+                    yield CanaryMatch(path, offset + at, form)
 
 
 def files_below(folders: Iterable[Path]) -> list[Path]:

@@ -106,10 +106,10 @@ def _show_application(report: Report, name: str) -> None:
 
 
 def _stop(report: Report, folder: Path | None) -> None:
-    from consilium.cli.demo.demo_folder import alone, default_demo_folder, remove_network, shown
+    from consilium.cli.demo.demo_folder import default_demo_folder, lock_demo_folder, remove_network, shown
 
     where = _absolute(folder or default_demo_folder())
-    with alone(where):
+    with lock_demo_folder(where):
         there = where.exists()
         ended = remove_network(where)
     report.console.print(

@@ -47,7 +47,7 @@ def is_demo(folder: Path) -> bool:
 
 
 @contextlib.contextmanager
-def alone(folder: Path) -> Iterator[None]:
+def lock_demo_folder(folder: Path) -> Iterator[None]:
     """Lock the demo folder against concurrent creation or removal. Raises `Refused` (`demo.busy`, `demo.unwritable`).
 
     The lock is on the parent folder, which already exists, so it leaves no file and ends with the process.

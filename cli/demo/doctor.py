@@ -29,7 +29,7 @@ from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.smart.store import Person, Store
 from consilium.runtime.clock import stopwatch_s, wall_ms
 from consilium.runtime.net.listener import LOOPBACK
-from consilium.runtime.net.ports import SHARES_RESERVED, chosen_and_held, is_free
+from consilium.runtime.net.ports import SHARES_RESERVED, is_free, reserve_port
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.cluster.processes import ProcessMark
@@ -76,7 +76,7 @@ def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) ->
     """
     if endpoint(node.path) is not None:
         return True
-    with chosen_and_held(LOOPBACK, node.config().gateway.port) as port:
+    with reserve_port(LOOPBACK, node.config().gateway.port) as port:
         change_config(node.path / CONFIG_FILE, {"gateway.port": str(port)}, {})
         child = processes.start_node(
             node.path, owned=False, program=PROGRAM, pid_file=ENDPOINT_PID_FILE, log_file=LOG_FILE

@@ -19,9 +19,9 @@ from consilium.cli.demo import doctor
 from consilium.cli.demo.chart import GIVEN, adas_chart
 from consilium.cli.demo.demo_folder import (
     NETWORK,
-    alone,
     default_demo_folder,
     is_demo,
+    lock_demo_folder,
     remove_network,
     require_free,
     shown,
@@ -50,7 +50,7 @@ def run_demo_network(folder: Path, teller: Teller, progress: Progress) -> None:
     Raises:
         Refused: `demo.*` or `cluster.*`. A new network is removed, as it is after KeyboardInterrupt.
     """
-    with Interruption() as interruption, alone(folder):
+    with Interruption() as interruption, lock_demo_folder(folder):
         if is_demo(folder):
             patient = patient_of(folder)
             if patient is not None:

@@ -18,7 +18,7 @@ from consilium.consensus.freshness import apart
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis.ceremony import read_card
 from consilium.node.stores.disk import CHAIN_FOLDER, OUTLIVED
-from consilium.node.stores.space import Merging
+from consilium.node.stores.space import CompactionSettings
 from consilium.p2p.dialer import SHUT_OUT
 from consilium.runtime.net.ports import LOOPBACK, first_free
 from consilium.storage.leveldb import OPEN_FILES_MAX, OPEN_FILES_MIN
@@ -34,7 +34,7 @@ _PROCESS: Final = re.compile(r"\(process (\d+)\)$")
 @check(after=(configuration,))
 def room(node: Examined) -> Iterator[Finding]:
     """The disks have free space and are writable."""
-    chain = Merging(node.config.data_dir / CHAIN_FOLDER, node.config.storage.write_buffer_bytes)
+    chain = CompactionSettings(node.config.data_dir / CHAIN_FOLDER, node.config.storage.write_buffer_bytes)
     for folder in node.disks:
         if warning := node.machine.space([folder], chain).warning:
             if "can only be read" in warning:

@@ -17,7 +17,7 @@ from typing import Final
 
 from consilium.cli.doctor.peer_probe import Call, call
 from consilium.ledger.crypto import SEED_BYTES, SigningKey
-from consilium.node.stores.space import Merging, Space, look
+from consilium.node.stores.space import CompactionSettings, Space, check_disk_space
 from consilium.p2p.tls import Credentials
 from consilium.runtime.clock import stopwatch_s, wall_ms
 
@@ -122,7 +122,7 @@ class Machine:
     """The replaceable functions through which checks measure the machine."""
 
     call: Call = call
-    space: Callable[[Iterable[Path], Merging], Space] = look
+    space: Callable[[Iterable[Path], CompactionSettings], Space] = check_disk_space
     sync_ms: Callable[[Path], float] = sync_ms
     files_max: Callable[[int | None], tuple[int, int]] = files_max
     tls_fault: Callable[[], str] = tls_fault

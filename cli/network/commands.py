@@ -29,7 +29,7 @@ from consilium.ledger.genesis import genesis_to_json
 from consilium.node.membership.genesis import ceremony, terms
 from consilium.node.membership.invitations.invitation import NodeRole, to_json
 from consilium.node.membership.invitations.invitee_store import InvitationStore, Visitor
-from consilium.node.membership.invitations.issuing import issue, proposals_of, rules_of, taken_up
+from consilium.node.membership.invitations.issuing import is_invitation_loaded, issue, proposals_of, rules_of
 from consilium.runtime.clock import wall_ms
 
 app = group()
@@ -204,7 +204,7 @@ def invite(
     write_new(out, to_json(made), SECRET_MODE)
     if not made.rules:
         report.note("your node is not responding: the invitee can join once it is running")
-    elif not asyncio.run(taken_up(config, name)):
+    elif not asyncio.run(is_invitation_loaded(config, name)):
         report.note("your node has not loaded the invitation yet: `consilium node status` shows when it has")
     value = {"file": str(out), "name": name, "node": made.node, "roles": wanted, "ends_ms": ends_ms}
     told = f"{out}: invites {name} until {when(ends_ms)}"

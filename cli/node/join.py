@@ -52,7 +52,7 @@ def join_by_invitation(
             )
         address = ceremony.read_card(known).address
     ceremony.check_address(address)
-    with joining_node.as_before_if_refused(folder):
+    with joining_node.restore_on_failure(folder):
         return _join(invitation, folder, address, passphrase_file, will_start=will_start)
 
 

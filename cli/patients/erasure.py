@@ -19,11 +19,11 @@ from consilium.appkit.cli.signing import Made, anybody, institution, signed, uns
 from consilium.cli.context.nodes import target
 from consilium.cli.patients.erasure_output import (
     certified_value,
-    certified_words,
+    describe_certificate,
+    describe_erasure_verdict,
+    describe_status,
     erasure_value,
-    status_words,
     verdict_value,
-    verdict_words,
 )
 from consilium.client.operations.records import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate
@@ -181,7 +181,7 @@ async def lift(
 async def status(session: Session, erasure: ErasureArgument) -> Answer:
     """Show an erasure's status: what is held and why, and which holders have yet to attest."""
     value = erasure_value(erasure, await erasing.status(session, erasure))
-    return Answer(value, status_words(value))
+    return Answer(value, describe_status(value))
 
 
 @app.command("list", epilog=example("consilium erasure list --node demo/node-0 --patient 5b0c…"))
@@ -214,7 +214,7 @@ async def certificate(
     raw = await erasing.certificate(session, erasure)
     value = certified_value(verify_certificate(raw, session.genesis))
     write_new(out, raw)
-    return Answer({"file": str(out), **value}, certified_words(value))
+    return Answer({"file": str(out), **value}, describe_certificate(value))
 
 
 @app.command("verify", epilog=example("consilium erasure verify ada.erasure --genesis demo/genesis.json"))
@@ -227,7 +227,7 @@ def verify(
     document = ceremony.read_genesis(genesis)
     raw = read_edited(file, CERTIFICATE_BYTES_MAX)
     value = {"valid": True, **certified_value(verify_certificate(raw, document))}
-    return Answer(value, certified_words(value))
+    return Answer(value, describe_certificate(value))
 
 
 @app.command(
@@ -290,7 +290,7 @@ def unlink(
 def _decided(verdict: ErasureVerdict, done: Committed) -> Answer:
     value = verdict_value(verdict, done.id, done.height)
     is_refused = verdict.outcome == "refused"
-    return Answer(value, verdict_words(value), ExitStatus.REFUSED if is_refused else ExitStatus.OK)
+    return Answer(value, describe_erasure_verdict(value), ExitStatus.REFUSED if is_refused else ExitStatus.OK)
 
 
 def _became(what: str, identifier: bytes, done: Committed) -> Answer:

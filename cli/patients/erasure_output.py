@@ -15,14 +15,14 @@ def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> d
         "erasure": verdict.erasure.hex(),
         "outcome": verdict.outcome,
         "due_ms": verdict.due_ms,
-        "kept": [kept_value(one) for one in verdict.kept],
+        "kept": [held_item_value(one) for one in verdict.kept],
         "holders": [one.hex() for one in verdict.holders],
         "transaction": transaction.hex(),
         "height": height,
     }
 
 
-def kept_value(one: KeptBack) -> dict[str, Any]:
+def held_item_value(one: KeptBack) -> dict[str, Any]:
     """Return an item that a legal hold protects from erasure as JSON."""
     return {
         "record": None if one.record is None else one.record.hex(),
@@ -47,7 +47,7 @@ def erasure_value(identifier: bytes, known: Erasure) -> dict[str, Any]:
         "requested_ms": known.requested_ms,
         "due_ms": known.due_ms,
         "carried_out_ms": known.carried_out_ms,
-        "kept": [kept_value(one) for one in known.kept],
+        "kept": [held_item_value(one) for one in known.kept],
         "attested": [one.hex() for one in known.attested],
         "missing": [one.hex() for one in known.missing],
         "complete": known.complete,
@@ -65,7 +65,7 @@ def certified_value(proved: Certified) -> dict[str, Any]:
         "epoch": proved.epoch,
         "basis": proved.basis,
         "outcome": proved.outcome,
-        "kept": [kept_value(one) for one in proved.kept],
+        "kept": [held_item_value(one) for one in proved.kept],
         "ordered_ms": proved.ordered_ms,
         "attested": {holder.hex(): time_ms for holder, time_ms in proved.attested.items()},
         "missing": [one.hex() for one in proved.missing],
@@ -95,7 +95,7 @@ def certified_value(proved: Certified) -> dict[str, Any]:
     }
 
 
-def verdict_words(value: dict[str, Any]) -> str:
+def describe_erasure_verdict(value: dict[str, Any]) -> str:
     """Describe the ledger's decision on an erasure order."""
     lines = [f"erasure {value['erasure']}: {value['outcome']}"]
     if value["outcome"] == "pending":
@@ -103,7 +103,7 @@ def verdict_words(value: dict[str, Any]) -> str:
     return "\n".join([*lines, *_kept_words(value)])
 
 
-def status_words(value: dict[str, Any]) -> str:
+def describe_status(value: dict[str, Any]) -> str:
     """Describe an erasure's current status."""
     lines = [
         f"erasure {value['erasure']} of patient {value['patient']}: {value['outcome']} ({value['basis']})",
@@ -114,7 +114,7 @@ def status_words(value: dict[str, Any]) -> str:
     return "\n".join([*lines, *(f"missing: {one}" for one in value["missing"])])
 
 
-def certified_words(value: dict[str, Any]) -> str:
+def describe_certificate(value: dict[str, Any]) -> str:
     """Describe what an erasure certificate proves."""
     lines = [
         f"Erasure {value['erasure']} of patient {value['patient']}: {value['outcome']} ({value['basis']}).",

@@ -101,7 +101,7 @@ async def send(
     return Answer(value, f"record {sent.record.hex()}: {file}, {sent.size} bytes")
 
 
-def kept_decisions(report: Report, out: Path) -> KeptDecisions:
+def saved_decisions(report: Report, out: Path) -> KeptDecisions:
     """Return the output folder's saved access decisions, set up to report when one has to be requested again."""
 
     def tell(asked: Asked, why: Refused) -> None:

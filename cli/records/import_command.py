@@ -179,10 +179,10 @@ def import_(
                 partial_(import_report.leave_out, report, delivery) if partial else None,
             )
         )
-        value = import_report.import_results(delivery, [import_run.taken_value(one) for one in taken])
+        value = import_report.import_results(delivery, [import_run.imported_file_value(one) for one in taken])
         said = merge_assertions.report_assertions(report, chosen, node, patients, delivery)
         value = [{**one, "claims": said.pop(one["file"], [])} for one in value]
-        report.result(value, lambda console: import_run.show_taken(taken, console))
+        report.result(value, lambda console: import_run.show_imported_files(taken, console))
 
 
 def _for_one() -> typer.BadParameter:

@@ -87,7 +87,9 @@ async def import_files(
             if agreed is not None:
                 taken[-1] = await _findable(node, rpc, genesis, file, taken[-1], agreed)
             file.release()
-            report.stands({"imported": [taken_value(one) for one in taken]}, partial(show_taken, taken))
+            report.stands(
+                {"imported": [imported_file_value(one) for one in taken]}, partial(show_imported_files, taken)
+            )
             for note in taken[-1].notes:
                 report.note(f"{file.path}: {note}.")
             if taken[-1].unserved:
@@ -184,7 +186,7 @@ def unserved_note(taken: FileImportResult) -> str:
     )
 
 
-def show_taken(taken: Sequence[FileImportResult], console: Console) -> None:
+def show_imported_files(taken: Sequence[FileImportResult], console: Console) -> None:
     """Print a table of the imported files."""
     rows = [
         (
@@ -216,7 +218,7 @@ def show_taken(taken: Sequence[FileImportResult], console: Console) -> None:
             )
 
 
-def taken_value(taken: FileImportResult) -> dict[str, Any]:
+def imported_file_value(taken: FileImportResult) -> dict[str, Any]:
     """Return an imported file's result as JSON."""
     done = taken.imported
     return {

@@ -106,7 +106,7 @@ def move(
             )
 
     moved = asyncio.run(run())
-    report.result(moved_value(moved), lambda console: console.print(*moved_words(moved), sep="\n"))
+    report.result(moved_value(moved), lambda console: console.print(*describe_move(moved), sep="\n"))
     if not moved.is_done:
         raise typer.Exit(1)
 
@@ -158,7 +158,7 @@ def _read_value(one: ReadBy) -> dict[str, Any]:
     }
 
 
-def moved_words(moved: Moved) -> list[Any]:
+def describe_move(moved: Moved) -> list[Any]:
     """Describe the result of a move, and who had access to the old record."""
     told = f"record {moved.record.hex()} replaces {moved.old.hex()}, "
     if moved.is_done:

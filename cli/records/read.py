@@ -233,7 +233,7 @@ async def _read(
     places: Collection[bytes] | None = None,
 ) -> _ReadResults:
     found = _ReadResults()
-    decisions, is_whole = files.kept_decisions(report, out), True
+    decisions, is_whole = files.saved_decisions(report, out), True
     async with node.connect() as (rpc, genesis), AsyncExitStack() as stack:
         asked = [await stack.enter_async_context(RpcClient(one.url)) for one in targets]
         session = Session(rpc, genesis, reader.wallet, sender=reader.speaks_for)

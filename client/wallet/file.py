@@ -34,7 +34,7 @@ from consilium.ledger.codec import Bytes16, Bytes32, Uint
 from consilium.ledger.crypto import SigningKey, Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of
-from consilium.runtime.files import alone
+from consilium.runtime.files import exclusive_folder_lock
 
 MAGIC_WORD: Final = b"consilium wallet "
 MAGIC_4: Final = MAGIC_WORD + b"4\n"
@@ -415,7 +415,7 @@ def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost
     Changes by other commands are preserved, because a lost secret cannot be recovered. Raises Refused as `load`,
     `save` and `Wallet.with_change`.
     """
-    with alone(path.parent):
+    with exclusive_folder_lock(path.parent):
         kept = load(path, passphrase).with_change(before, after)
         save(kept, path, passphrase, cost, replace=True)
     return kept
@@ -424,7 +424,7 @@ def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost
 def change_passphrase(path: Path, old: str, new: str, cost: Cost = STANDARD) -> None:
     """Re-encrypt a wallet file with a new passphrase. This is idempotent. Raises Refused as `load` and `save`."""
     require_passphrase(new, str(path))
-    with alone(path.parent):
+    with exclusive_folder_lock(path.parent):
         try:
             kept = load(path, old)
         except Refused as refusal:

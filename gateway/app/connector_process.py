@@ -15,7 +15,7 @@ from consilium.client.operations.consent.preferences import preferences_of
 from consilium.client.session import Session
 from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
 from consilium.gateway.connector.source import Source
-from consilium.gateway.connector.wiring import opened
+from consilium.gateway.connector.wiring import open_connector
 from consilium.gateway.smart.clients import is_safe
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
@@ -73,7 +73,7 @@ async def _follow(
     async with AsyncExitStack() as stack:
         at_node = await stack.enter_async_context(connect_sidecar(beside))
         rounds = await stack.enter_async_context(
-            opened(
+            open_connector(
                 source,
                 at_node.road,
                 config.data_dir,

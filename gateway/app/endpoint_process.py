@@ -35,7 +35,7 @@ from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.rest.authentication import TokenResolver
-from consilium.gateway.smart.wiring import opened
+from consilium.gateway.smart.wiring import open_smart_server
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ledger.errors import Refused
 from consilium.runtime.locks import folder_lock
@@ -147,7 +147,7 @@ async def _run(
             told["token"] = one.token
         else:
             smart = await stack.enter_async_context(
-                opened(
+                open_smart_server(
                     _login(config),
                     institution,
                     hospital,

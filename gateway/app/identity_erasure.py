@@ -13,14 +13,16 @@ from consilium.config.loader import Config
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.mllp.handler import SOURCE
 from consilium.gateway.mllp.message_store import STANDING_FILE, Standing
-from consilium.ingest.identity_erasure import Destroyed, destroy_mapping
+from consilium.ingest.identity_erasure import IdentityErasureResult, destroy_mapping
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue import erasure
 from consilium.ingest.queue.contents import QueueCipher
 from consilium.ingest.queue.patients import keys_of, mark_of
 
 
-def unlink(config: Config, institution: Wallet, patient: bytes, wallets: Path | None = None) -> Destroyed:
+def unlink(
+    config: Config, institution: Wallet, patient: bytes, wallets: Path | None = None
+) -> IdentityErasureResult:
     """Erase the link between an account and a person. Safe to repeat after a crash.
 
     `wallets` is an additional folder of patient wallets.

@@ -8,12 +8,12 @@ from urllib.parse import urlsplit
 
 import structlog
 
-from consilium.config.port_owners import taken
+from consilium.config.port_owners import describe_port_conflict
 from consilium.config.sections import GatewaySection
 from consilium.gateway.mllp.settings import networks
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import is_loopback
-from consilium.runtime.net.ports import is_free, is_here
+from consilium.runtime.net.ports import is_free, is_local_host
 
 WEB: Final = frozenset({"http", "https"})
 END: Final = "/fhir"
@@ -29,7 +29,7 @@ def validate_gateway_settings(section: GatewaySection, *, is_tried: bool) -> Non
     """
     if is_tried and not is_loopback(section.host):
         raise _invalid("host", f"--try works only on a loopback address, not on {section.host}")
-    if not is_here(section.host):
+    if not is_local_host(section.host):
         raise _invalid("host", f"{section.host} is not an address or host name of this machine")
     if section.url and not _is_base(section.url.rstrip("/")):
         raise _invalid("url", f"{section.url}: expected an address such as https://fhir.st-anna.example/fhir")
@@ -44,14 +44,14 @@ def validate_gateway_settings(section: GatewaySection, *, is_tried: bool) -> Non
         except ValueError as error:
             raise _invalid("hook_networks", f"{error}: expected a network such as 10.20.0.0/16") from None
     if section.port and not is_free(section.host, section.port):
-        raise Refused("config.port_taken", taken(section.port, "of the FHIR endpoint"))
+        raise Refused("config.port_taken", describe_port_conflict(section.port, "of the FHIR endpoint"))
     if section.mllp_port:
         _require_sound_mllp(section)
 
 
 def _require_sound_mllp(section: GatewaySection) -> None:
     """Validate the MLLP settings. MLLP has no login, so a non-loopback listener must restrict its senders."""
-    if not is_here(section.mllp_host):
+    if not is_local_host(section.mllp_host):
         raise _invalid("mllp_host", f"{section.mllp_host} is not an address or host name of this machine")
     may_send = networks(section.mllp_senders)
     if section.mllp_clients and not section.tls_certificate:
@@ -61,7 +61,7 @@ def _require_sound_mllp(section: GatewaySection) -> None:
             "mllp_senders", f"list the senders that may connect to {section.mllp_host}, or set mllp_clients"
         )
     if section.mllp_port == section.port or not is_free(section.mllp_host, section.mllp_port):
-        raise Refused("config.port_taken", taken(section.mllp_port, "for HL7 v2 messages"))
+        raise Refused("config.port_taken", describe_port_conflict(section.mllp_port, "for HL7 v2 messages"))
 
 
 def warn_of_plain_http(section: GatewaySection) -> None:

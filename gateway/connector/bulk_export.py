@@ -59,7 +59,7 @@ class BulkExportClient:
     async def follow(self, types: Sequence[str] = ()) -> int:
         """Submit the changes since the last export and return their number.
 
-        Raises Refused `following.*`, or as `Handing.take`.
+        Raises Refused `following.*`, or as `ChangeSubmitter.take`.
         """
         status = await asyncio.to_thread(self._known.said, _RUNS, "")
         if not status:

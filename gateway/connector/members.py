@@ -140,7 +140,7 @@ def _relative(literal: str, source: Source) -> tuple[str, str]:
     except ValueError:
         return "", ""
     path = url.path.removeprefix("/" if literal.startswith(f"/{PATIENT}/") else base.path)
-    return reference_names.plain(unquote(path)).rstrip("/"), url.query
+    return reference_names.normalise_reference(unquote(path)).rstrip("/"), url.query
 
 
 def _identifiers(resource: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

@@ -29,7 +29,7 @@ class SearchPoller:
     async def poll(self, kind: str) -> int:
         """Submit the changes to one type and return their number.
 
-        Raises Refused `following.*`, or as `Handing.take`.
+        Raises Refused `following.*`, or as `ChangeSubmitter.take`.
         """
         place, taken = f"since {kind}", 0
         since = moment(await asyncio.to_thread(self._known.said, place, "")) or EVER

@@ -53,7 +53,7 @@ class Comparing:
         """Submit a type's missed changes and deletions, and return their number.
 
         Raises:
-            Refused: `following.*`, or as `Handing.take`.
+            Refused: `following.*`, or as `ChangeSubmitter.take`.
         """
         began_s, changed = wall_s(), 0
         await asyncio.to_thread(self._known.meet_anew)

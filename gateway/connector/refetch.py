@@ -36,7 +36,7 @@ class ResourceRefetcher:
         With `is_told_gone`, the server has reported the deletions, so unreadable resources also count as deleted.
 
         Raises:
-            Refused: `following.*`, or as `Handing.take`.
+            Refused: `following.*`, or as `ChangeSubmitter.take`.
         """
         changed = 0
         for start in range(0, len(names), TOGETHER):

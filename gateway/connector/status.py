@@ -14,7 +14,7 @@ from consilium.runtime.locks import folder_lock
 _KEPT: Final = "status"
 
 
-class Status:
+class StatusWriter:
     """Saves the FHIR connector's progress and last error. Updates block on disk I/O, but are infrequent."""
 
     def __init__(self, known: SyncStateStore, url: str, told: SubmissionStats) -> None:

@@ -22,7 +22,7 @@ from consilium.gateway.connector.polling import SearchPoller
 from consilium.gateway.connector.reconciliation import LATER_S, SOON_S, Comparing
 from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.state_store import SyncStateStore
-from consilium.gateway.connector.status import Status
+from consilium.gateway.connector.status import StatusWriter
 from consilium.gateway.connector.submission import ChangeSubmitter
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_s
@@ -45,7 +45,7 @@ class SyncComponents:
     exporting: BulkExportClient
     deletions: Deletions
     comparing: Comparing
-    status: Status
+    status: StatusWriter
 
 
 class SyncLoop:
@@ -109,7 +109,7 @@ class SyncLoop:
         """Wait until the ledger has recorded or rejected every submitted batch.
 
         Raises:
-            Refused: As `Handing.settle`. The error is also stored in the status.
+            Refused: As `ChangeSubmitter.settle`. The error is also stored in the status.
         """
         try:
             await self._parts.handing.settle()

@@ -109,7 +109,7 @@ class Version:
 
 def name_of(reference: str, base: str) -> str | None:
     """Reduce a reference to `Type/id`, or return None if it points to another server."""
-    plain = reference_names.plain(reference).removeprefix(f"{base}/")
+    plain = reference_names.normalise_reference(reference).removeprefix(f"{base}/")
     return reference_names.tail(plain) if "://" not in plain else None
 
 

@@ -23,7 +23,7 @@ from consilium.gateway.connector.references import ReferenceCache
 from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.state_store import FOLDER, SyncStateStore
-from consilium.gateway.connector.status import Status
+from consilium.gateway.connector.status import StatusWriter
 from consilium.gateway.connector.submission import ChangeSubmitter, IngestionPort
 from consilium.gateway.connector.sync_loop import SyncComponents, SyncLoop
 from consilium.runtime.locks import folder_lock
@@ -38,7 +38,7 @@ def folder_of(data: Path, source: Source) -> Path:
 
 
 @asynccontextmanager
-async def opened(
+async def open_connector(
     source: Source,
     road: IngestionPort,
     data: Path,
@@ -86,7 +86,7 @@ def _rounds(
     beside, patients = ReferenceCache(asking), Patients(asking, opted_out)
     handing = ChangeSubmitter(road, known, beside, patients, source.base, secret)
     again = ResourceRefetcher(asking, known, handing)
-    status = Status(known, source.base, handing.told)
+    status = StatusWriter(known, source.base, handing.told)
     asking.waits = status.waits
     return SyncLoop(
         SyncComponents(

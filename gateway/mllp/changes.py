@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from consilium.gateway.mllp import retractions as over
 from consilium.gateway.mllp.message_store import Standing, TopicRecord
-from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds, named
+from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds, with_reference_id
 from consilium.ingest.queue.api import Change
 from consilium.ingest.readers.converted import Json, valid_resources
 from consilium.ingest.readers.hl7v2 import patients
@@ -91,7 +91,7 @@ class MessageConverter:
             raise Refused("mllp.nobodys")
         traits, is_same = self._described(name, told)
         changed = MessageEffects(
-            Change(name, json.dumps(named(told, name, now_ms)).encode()),
+            Change(name, json.dumps(with_reference_id(told, name, now_ms)).encode()),
             len(persons) == 1 and (not is_same or (found.kind == "ADT" and found.event not in EVENTS)),
             traits,
             claims=list(claims(found, "")),
@@ -175,7 +175,7 @@ class _Message:
         while (name := self._names.name(kind, *said)) in self._about or self._standing.is_spent(name):
             said.append(_AGAIN)
         self._about[name] = about
-        return named(value, name, self._now_ms), name
+        return with_reference_id(value, name, self._now_ms), name
 
     def _topic(self, words: KeyParts) -> bytes:
         return self._names.topic(self._patient, self._found.sender, *words)
@@ -215,4 +215,6 @@ class _Message:
         original = original_document(message.raw, MEDIA_TYPE, "", self._patient, sorted(stands))
         if isinstance(original, Problem):
             raise refuse([original])
-        return Change(name, json.dumps(named(json.loads(original.raw), name, self._now_ms)).encode())
+        return Change(
+            name, json.dumps(with_reference_id(json.loads(original.raw), name, self._now_ms)).encode()
+        )

@@ -45,7 +45,7 @@ class RecordIds:
         return _NAME.digest(self._secret, _joined(words))[:ID_BYTES].hex()
 
 
-def named(value: Json, name: str, now_ms: int) -> Json:
+def with_reference_id(value: Json, name: str, now_ms: int) -> Json:
     """Return the resource with the id from the reference `name`, and with `meta.lastUpdated` set."""
     when = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
     meta = {**value.get("meta", {}), "lastUpdated": when}

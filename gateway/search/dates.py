@@ -52,7 +52,7 @@ def _between(period: Mapping[str, Any]) -> Iterator[Span]:
         yield starts[0][0] if starts else EARLIEST, ends[0][1] if ends else LATEST
 
 
-def wanted(text: str, now: int) -> ValuePredicate:
+def parse_date_predicate(text: str, now: int) -> ValuePredicate:
     """Parse a date search value with its prefix. `now`, in microseconds, is used for `ap`. Raises Refused."""
     prefix, written = split_prefix(text)
     try:

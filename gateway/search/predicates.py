@@ -42,7 +42,7 @@ def split(text: str, separator: str) -> list[str]:
     return parts
 
 
-def plain(text: str) -> str:
+def remove_escapes(text: str) -> str:
     """Remove backslash escapes."""
     return _ESCAPED.sub(r"\1", text)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final, NamedTuple
 
-from consilium.gateway.search.predicates import ValuePredicate, bad_value, plain, split, split_prefix
+from consilium.gateway.search.predicates import ValuePredicate, bad_value, remove_escapes, split, split_prefix
 
 CURRENCIES: Final = "urn:iso:std:iso:4217"
 NUMBER_CHARS_MAX: Final = 40
@@ -78,9 +78,9 @@ def wanted_number(text: str) -> ValuePredicate:
     return ValuePredicate(_test(text, text))
 
 
-def wanted(text: str) -> ValuePredicate:
+def parse_quantity_predicate(text: str) -> ValuePredicate:
     """Parse `5.4`, `5.4|system|code` or `5.4||unit`, with a prefix. Raises Refused `search.bad_value`."""
-    number, *unit = (plain(part) for part in split(text, "|"))
+    number, *unit = (remove_escapes(part) for part in split(text, "|"))
     if len(unit) not in (0, 2):
         raise bad_value(text, "is not a quantity: write 5.4, 5.4|system|code or 5.4||unit")
     test = _test(number, text)

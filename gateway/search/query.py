@@ -227,7 +227,8 @@ class _Reader:
     def _comparison(self, parameter: Parameter, modifier: str, values: Sequence[str]) -> Comparison:
         if parameter.type == "reference" and modifier in parameter.leads_to:
             return Comparison(
-                parameter, tuple(references.wanted(one, self._base, modifier) for one in values)
+                parameter,
+                tuple(references.parse_reference_predicate(one, self._base, modifier) for one in values),
             )
         known = _MODIFIERS.get((parameter.type, modifier))
         if known is None:
@@ -244,15 +245,15 @@ class _Reader:
             return read(value)
         match parameter.type:
             case "date":
-                return dates.wanted(value, self._now)
+                return dates.parse_date_predicate(value, self._now)
             case "number":
                 return quantities.wanted_number(value)
             case "quantity":
-                return quantities.wanted(value)
+                return quantities.parse_quantity_predicate(value)
             case "reference":
-                return references.wanted(value, self._base)
+                return references.parse_reference_predicate(value, self._base)
             case "token":
-                return tokens.wanted(value, exact_case=parameter.paths[0].data_type == "id")
+                return tokens.parse_token_predicate(value, exact_case=parameter.paths[0].data_type == "id")
             case "uri":
                 return texts.exactly(value)
             case "composite":
@@ -287,7 +288,7 @@ _MODIFIERS: Final[Mapping[tuple[str, str], _Modifier]] = {
         (kind, ""): _Modifier()
         for kind in ("composite", "date", "number", "quantity", "reference", "string", "token", "uri")
     },
-    ("reference", "identifier"): _Modifier(tokens.wanted, index.IDENTIFIER),
+    ("reference", "identifier"): _Modifier(tokens.parse_token_predicate, index.IDENTIFIER),
     ("string", "contains"): _Modifier(texts.containing),
     ("string", "exact"): _Modifier(texts.exactly, index.WRITTEN),
     ("token", "not"): _Modifier(negated=True),

@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 
-from consilium.gateway.search.predicates import ValuePredicate, bad_value, equal_to, plain
+from consilium.gateway.search.predicates import ValuePredicate, bad_value, equal_to, remove_escapes
 
 Key = tuple[str, str]
 """A type and id. The type is empty for a bare id, and `*` for an absolute URL."""
@@ -39,9 +39,9 @@ def read(value: Any, data_type: str, targets: Collection[str] = ()) -> Iterator[
             yield ADDRESS, written.partition("|")[0]
 
 
-def wanted(text: str, base: str, target: str = "") -> ValuePredicate:
+def parse_reference_predicate(text: str, base: str, target: str = "") -> ValuePredicate:
     """Parse `Patient/1`, `1` or a URL. URLs under `base` are local. `target` is the type modifier. Raises Refused."""
-    written = plain(text).removeprefix(f"{base}/")
+    written = remove_escapes(text).removeprefix(f"{base}/")
     found = _LITERAL.fullmatch(written)
     if found and not found["server"]:
         if target and found["type"] != target:

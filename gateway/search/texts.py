@@ -9,7 +9,7 @@ import unicodedata
 from collections.abc import Iterator
 from typing import Any, Final
 
-from consilium.gateway.search.predicates import ValuePredicate, equal_to, plain
+from consilium.gateway.search.predicates import ValuePredicate, equal_to, remove_escapes
 
 _PARTS: Final = {
     "HumanName": ("text", "family", "given", "prefix", "suffix"),
@@ -51,28 +51,28 @@ def folded(text: str) -> str:
 
 def starting(text: str) -> ValuePredicate:
     """Match normalised strings that start with this text."""
-    start = folded(plain(text))
+    start = folded(remove_escapes(text))
     return ValuePredicate(lambda one: one.startswith(start))
 
 
 def containing(text: str) -> ValuePredicate:
     """Match normalised strings that contain this text."""
-    part = folded(plain(text))
+    part = folded(remove_escapes(text))
     return ValuePredicate(lambda one: part in one)
 
 
 def exactly(text: str) -> ValuePredicate:
     """Match strings that equal this text exactly."""
-    return equal_to(plain(text))
+    return equal_to(remove_escapes(text))
 
 
 def below(text: str) -> ValuePredicate:
     """Match this URI and the URIs below it (`:below`)."""
-    start = plain(text)
+    start = remove_escapes(text)
     return ValuePredicate(lambda one: one == start or one.startswith(start.rstrip("/") + "/"))
 
 
 def above(text: str) -> ValuePredicate:
     """Match this URI and its ancestors (`:above`)."""
-    whole = plain(text)
+    whole = remove_escapes(text)
     return ValuePredicate(lambda one: whole == one or whole.startswith(one.rstrip("/") + "/"))

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from consilium.gateway.search.predicates import ValuePredicate, bad_value, equal_to, plain, split
+from consilium.gateway.search.predicates import ValuePredicate, bad_value, equal_to, remove_escapes, split
 
 Key = tuple[str | None, str | None]
 """A system and code. None matches anything, and an empty system matches only codes without one."""
@@ -64,9 +64,9 @@ def texts(value: Any, data_type: str) -> Iterator[str]:
         yield value["type"]["text"]
 
 
-def wanted(text: str, *, exact_case: bool = False) -> ValuePredicate:
+def parse_token_predicate(text: str, *, exact_case: bool = False) -> ValuePredicate:
     """Parse `code`, `system|code`, `|code` or `system|`. Raises Refused `search.bad_value`."""
-    parts = [plain(part) for part in split(text, "|")]
+    parts = [remove_escapes(part) for part in split(text, "|")]
     if len(parts) > 2 or not any(parts):
         raise bad_value(text, "is not a token: write code, system|code, |code or system|")
     code = parts[-1] if exact_case else parts[-1].casefold()

@@ -17,7 +17,7 @@ from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
 from consilium.gateway.smart.clients import KEY_METHOD, AuthlibClient
-from consilium.gateway.smart.error_descriptions import plain
+from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.oauth import EndpointUrls, Request
 from consilium.gateway.smart.store import Store
 from consilium.runtime.clock import wall_s
@@ -46,7 +46,7 @@ class Assertion(JWTBearerClientAssertion):
         try:
             found: AuthlibClient | None = super().__call__(query_client, request)
         except JoseError as error:
-            raise InvalidClientError(plain(error.description or str(error))) from None
+            raise InvalidClientError(sanitise_description(error.description or str(error))) from None
         return found
 
     def resolve_client_public_key(self, client: AuthlibClient) -> KeySet:
@@ -61,7 +61,7 @@ class Assertion(JWTBearerClientAssertion):
             token = jwt.decode(assertion, resolve_key, algorithms=ALGORITHMS)
         except (JoseError, ValueError, TypeError) as error:
             told = f"The assertion is not signed with {' or '.join(ALGORITHMS)} by a registered key: {error}"
-            raise InvalidClientError(plain(told)) from None
+            raise InvalidClientError(sanitise_description(told)) from None
         self.verify_claims(token.claims)
         return token.claims
 

@@ -21,9 +21,9 @@ from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import require_purpose
 from consilium.gateway.core.requester import TREATMENT
 from consilium.gateway.smart import scopes
-from consilium.gateway.smart.error_descriptions import plain
+from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import alone, read_bounded, write_atomically
+from consilium.runtime.files import exclusive_folder_lock, read_bounded, write_atomically
 from consilium.runtime.net.listener import is_loopback
 
 CLIENTS_FILE: Final = "clients.json"
@@ -123,7 +123,7 @@ class Clients:
         """Register an application. Raises Refused `smart.bad_client`, `smart.client_exists`."""
         validate_client(client)
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with alone(self.path.parent):
+        with exclusive_folder_lock(self.path.parent):
             known = self._load()
             if client.id == PORTAL or any(one.id == client.id for one in known):
                 raise Refused("smart.client_exists", client.id)
@@ -135,7 +135,7 @@ class Clients:
         """Unregister an application, which invalidates its tokens. Raises Refused `smart.unknown_client`."""
         if not self.path.exists():
             raise Refused("smart.unknown_client", identifier)
-        with alone(self.path.parent):
+        with exclusive_folder_lock(self.path.parent):
             known = self._load()
             left = [one for one in known if one.id != identifier]
             if len(left) == len(known):
@@ -249,10 +249,10 @@ class AuthlibClient(ClientMixin):
             asked = scopes.read(scope or self.client.scope)
             granted = scopes.grant(asked, self._allowed, self.client.purposes)
         except scopes.BadScope as error:
-            raise InvalidScopeError(plain(str(error))) from None
+            raise InvalidScopeError(sanitise_description(str(error))) from None
         if not granted.rights and not granted.plain:
             raise InvalidScopeError(
-                plain(f"The application is not registered for any of these scopes: {scope}")
+                sanitise_description(f"The application is not registered for any of these scopes: {scope}")
             )
         return str(granted)
 

@@ -15,7 +15,7 @@ SENTENCES: Final = {
 """Default descriptions by error code."""
 
 
-def plain(text: str) -> str:
+def sanitise_description(text: str) -> str:
     """Truncate a description and replace the characters that OAuth forbids."""
     shown = text.replace('"', "'").replace("\\", "/")
     return "".join(one if " " <= one <= "~" else "?" for one in shown)[:SENTENCE_CHARS_MAX]
@@ -24,4 +24,4 @@ def plain(text: str) -> str:
 def sentence_of(error: OAuth2Error) -> str:
     """Return an error's description, or the default for its code."""
     told = error.get_error_description() or SENTENCES.get(str(error.error), str(error.error))
-    return plain(str(told))
+    return sanitise_description(str(told))

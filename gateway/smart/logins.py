@@ -23,7 +23,7 @@ from authlib.oauth2 import OAuth2Error
 from authlib.oauth2.rfc6749 import AccessDeniedError, InvalidRequestError
 
 from consilium.gateway.smart import scopes
-from consilium.gateway.smart.error_descriptions import plain
+from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.expiring_map import ExpiringMap
 from consilium.gateway.smart.oauth import Answer, Login, Request
 from consilium.gateway.smart.patients import Patients
@@ -177,7 +177,7 @@ class Logins:
 
     def _told(self, request: Request, grant: Any, sentence: str) -> OAuth2Error:
         return InvalidRequestError(
-            plain(sentence), state=request.payload.state, redirect_uri=grant.redirect_uri
+            sanitise_description(sentence), state=request.payload.state, redirect_uri=grant.redirect_uri
         )
 
     def _denied(self, request: Request, refusal: Refused) -> Answer:
@@ -185,7 +185,7 @@ class Logins:
         detail = "" if refusal.code == "smart.unknown_person" else refusal.detail
         _log.warning("gateway.login_refused", code=refusal.code, detail=detail)
         told = AccessDeniedError(
-            plain(f"{refusal.words} {refusal.entry.remedy}"),
+            sanitise_description(f"{refusal.words} {refusal.entry.remedy}"),
             state=request.payload.state,
             redirect_uri=request.payload.redirect_uri or request.client.get_default_redirect_uri(),
         )
@@ -224,10 +224,14 @@ def require_plain(data: Mapping[str, str]) -> None:
     """
     for name, value in data.items():
         if len(value) > PARAMETER_CHARS_MAX:
-            raise InvalidRequestError(plain(f"{name} has more than {PARAMETER_CHARS_MAX} characters."))
+            raise InvalidRequestError(
+                sanitise_description(f"{name} has more than {PARAMETER_CHARS_MAX} characters.")
+            )
         is_printed = value.isascii() and value.isprintable()
         if not is_printed or (name != "state" and _FORBIDDEN & set(value)):
-            raise InvalidRequestError(plain(f"{name} contains characters that are not allowed."))
+            raise InvalidRequestError(
+                sanitise_description(f"{name} contains characters that are not allowed.")
+            )
 
 
 def is_same(one: str, other: str) -> bool:

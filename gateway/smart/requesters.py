@@ -33,7 +33,7 @@ class TokenAskers:
     async def asker(self, token: str) -> FhirRequester:
         """Return the requester for a token.
 
-        Raises the same errors as `known`, or as `Shifts.begin` if a new session key is needed.
+        Raises the same errors as `known`, or as `SessionKeyManager.begin` if a new session key is needed.
         """
         known = self.known(token)
         grant, client = known.grant, self._clients.find(known.grant.client)

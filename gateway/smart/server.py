@@ -66,7 +66,7 @@ class Server(AuthorizationServer):
         return None if found is None else AuthlibClient(found)
 
     def validate_requested_scope(self, scope: str | None) -> None:
-        """Do nothing. `KnownClient.get_allowed_scope` validates the scope and gives a better message."""
+        """Do nothing. `AuthlibClient.get_allowed_scope` validates the scope and gives a better message."""
 
     def generate_token(
         self,

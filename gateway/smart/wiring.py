@@ -68,7 +68,7 @@ class Smart:
 
 
 @asynccontextmanager
-async def opened(
+async def open_smart_server(
     settings: LoginSettings,
     institution: Session,
     hospital: Hospital,
@@ -113,7 +113,7 @@ async def opened(
                         *tokens.routes(),
                         *at_screens.routes(at_portal, screens),
                     ],
-                    served=discovery.served(place.issuer),
+                    served=discovery.security_section(place.issuer),
                     origins=Origins(clients),
                     sweeping=sweeping,
                     standing=Standing(clients, store, shifts),

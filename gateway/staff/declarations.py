@@ -69,7 +69,7 @@ class Declarations:
 
     def begin(self, sender: bytes, name: str, asked: Asked) -> tuple[str, Waiting]:
         """Store an emergency declaration; return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
-        declared(asked.body)
+        decode_declaration(asked.body)
         code = "".join(secrets.choice(LETTERS) for _ in range(CODE_LETTERS))
         until_ms = self._clock_ms() + LIFE_MS
         made = Waiting(sender.hex(), name, self._institution.hex(), asked.body, asked.patient, until_ms)
@@ -93,7 +93,7 @@ class Declarations:
         if second.identity == found.sender or found.second not in (None, second):
             raise Refused("attestation.not_independent", second.identity)
         body = msgspec.structs.replace(
-            declared(found.body), second_credential=bytes.fromhex(second.credential)
+            decode_declaration(found.body), second_credential=bytes.fromhex(second.credential)
         )
         digest = attestation_digest(
             chain_id=self._chain_id,
@@ -106,7 +106,7 @@ class Declarations:
         found.second = second
 
 
-def declared(body: str) -> Declare:
+def decode_declaration(body: str) -> Declare:
     """Decode an emergency declaration and remove any co-signer fields. Raises Refused `codec.*`."""
     found = codec.decode(bytes.fromhex(body), Declare, BODY_BYTES_MAX)
     return msgspec.structs.replace(found, second_credential=None, second=None)

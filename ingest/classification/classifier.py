@@ -33,7 +33,7 @@ from consilium.contracts.kernel.classes import (
     SUBSTANCE_USE,
 )
 from consilium.ingest.classification.links import (
-    Sourced as Sourced,
+    SourcedResource as SourcedResource,
     is_document,
     links_of,
     plain_reference,
@@ -126,7 +126,7 @@ class _Evidence:
 
 
 def classify(
-    resources: Sequence[Sourced],
+    resources: Sequence[SourcedResource],
     table: Table | None = None,
     author: Author = NOT_PART2,
     known: Mapping[str, tuple[int, ...]] | None = None,
@@ -290,7 +290,7 @@ def _by_author(found: _Evidence, resource: Mapping[str, Any], table: Table, auth
 
 def _follow_links(
     found: Sequence[_Evidence],
-    resources: Sequence[Sourced],
+    resources: Sequence[SourcedResource],
     table: Table,
     known: Mapping[str, tuple[int, ...]],
 ) -> None:
@@ -319,7 +319,7 @@ def _inherit(found: _Evidence, other: _Evidence, reference: str) -> bool:
     return bool(firm or guessed)
 
 
-def _birth(resources: Sequence[Sourced]) -> int | None:
+def _birth(resources: Sequence[SourcedResource]) -> int | None:
     for sourced in resources:
         born = sourced.resource.get("birthDate")
         if sourced.resource.get("resourceType") == "Patient" and isinstance(born, str):

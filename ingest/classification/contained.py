@@ -16,7 +16,7 @@ import msgspec
 
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.ingest.classification.classifier import Classified, classify, is_withheld_by_label
-from consilium.ingest.classification.links import Sourced, is_document
+from consilium.ingest.classification.links import SourcedResource, is_document
 from consilium.ingest.classification.table import Table
 from consilium.ingest.validation.bundle import Entry
 
@@ -78,7 +78,7 @@ def _freed(entry: Entry, name: str, raw: bytes, table: Table) -> ExtractedResour
         span=entry.span,
         raw=raw,
     )
-    (found,) = classify([Sourced(None, resource)], table)
+    (found,) = classify([SourcedResource(None, resource)], table)
     return ExtractedResource(alone, resource, found)
 
 

@@ -19,7 +19,7 @@ _NAMED: Final = re.compile(r"(?:^|/)([A-Z][A-Za-z]+/[A-Za-z0-9.-]+)(?:/_history/
 """Matches the type and id at the end of a reference, on any server."""
 
 
-class Sourced(NamedTuple):
+class SourcedResource(NamedTuple):
     """A resource and the fullUrl that it has in its bundle, if any."""
 
     full_url: str | None
@@ -49,7 +49,7 @@ def plain_reference(reference: str) -> str:
     return named.group(1) if named and not reference.startswith("urn:") else reference
 
 
-def targets(resources: Sequence[Sourced], table: Table) -> dict[str, int]:
+def targets(resources: Sequence[SourcedResource], table: Table) -> dict[str, int]:
     """Map each reference name to the index of a resource whose category others can inherit."""
     found: dict[str, int] = {}
     for index, one in enumerate(resources):
@@ -58,7 +58,7 @@ def targets(resources: Sequence[Sourced], table: Table) -> dict[str, int]:
     return found
 
 
-def names_of(sourced: Sourced, table: Table) -> list[str]:
+def names_of(sourced: SourcedResource, table: Table) -> list[str]:
     """Return the normalised names by which a resource can be referenced, or none if its category is never inherited."""
     full_url, resource = sourced
     kind, identifier = resource.get("resourceType"), resource.get("id")
@@ -70,7 +70,7 @@ def names_of(sourced: Sourced, table: Table) -> list[str]:
 
 
 def named_classes(
-    resources: Sequence[Sourced], classes: Sequence[tuple[int, ...]], table: Table
+    resources: Sequence[SourcedResource], classes: Sequence[tuple[int, ...]], table: Table
 ) -> dict[str, tuple[int, ...]]:
     """Map each reference name of the sensitive resources to their categories, for classifying later records."""
     found = zip(resources, classes, strict=True)

@@ -1,6 +1,7 @@
 """The interface of the ingestion pipeline, which all automatic sources use.
 
-A source submits a *delivery* (a batch of changes) and may acknowledge it once `Road.take` returns. By then it has
+A source submits a *delivery* (a batch of changes) and may acknowledge it once `IngestionQueue.take` returns.
+By then it has
 been validated as in `consilium records import`, and stored encrypted on disk. It is recorded on the ledger later,
 in order for each patient. Submission is idempotent, so senders can retry safely.
 """

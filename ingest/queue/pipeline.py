@@ -118,7 +118,7 @@ class IngestionPipeline:
     # --- enqueuing ----------------------------------------------------------------------------------------------------
 
     async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
-        """Validate a batch and store it durably. See `Road.take`."""
+        """Validate a batch and store it durably. See `IngestionQueue.take`."""
         if delivery.recorder is not None:
             self._recorders.note(delivery.recorder)
         row = await asyncio.to_thread(self._sorting.sort_at_hand, delivery)

@@ -40,7 +40,7 @@ _BEFORE: Final = "records.imported_before"
 
 
 @dataclass(frozen=True, slots=True)
-class Received:
+class QueuedBundle:
     """A run of queued changes, presented to the importer as a validated file."""
 
     path: Path
@@ -192,12 +192,12 @@ class QueueRecorder:
             welcomed=self._welcomed,
         )
 
-    def _file(self, share: Share, items: Sequence[Item], digest: bytes) -> Received:
+    def _file(self, share: Share, items: Sequence[Item], digest: bytes) -> QueuedBundle:
         person = Person(share.patient, share.patient_url)
-        return Received(Path(share.source), document(person, _entries(items), digest).bundle, digest)
+        return QueuedBundle(Path(share.source), document(person, _entries(items), digest).bundle, digest)
 
 
-async def _is_new(intake: Intake, file: Received) -> bool:
+async def _is_new(intake: Intake, file: QueuedBundle) -> bool:
     try:
         await intake.require_new(file)
     except Refused as refusal:

@@ -233,7 +233,7 @@ def _called(one: ValidatedResource) -> set[str]:
     """Return the names by which other resources may reference this one."""
     found = set() if one.id is None else {f"{one.kind}/{one.id}"}
     if one.resource.full_url is not None:
-        found.add(names.plain(one.resource.full_url))
+        found.add(names.normalise_reference(one.resource.full_url))
     if one.kind == "Patient":
         said = one.value.get("identifier") or ()
         found.update(f"?{each.get('system') or ''}|{each['value']}" for each in said if "value" in each)

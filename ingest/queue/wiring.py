@@ -35,7 +35,7 @@ INCOMPLETE_S: Final = 2.0
 
 
 @asynccontextmanager
-async def opened(
+async def open_pipeline(
     config: Config, session: Session, custodians: Sequence[RpcClient]
 ) -> AsyncIterator[IngestionPipeline]:
     """Open the ingestion pipeline of the session's institution. Several processes may open it, but only one records.

@@ -120,7 +120,7 @@ class Assembly:
         self.found.remarks.add(*checked.remarks)
         called = _names(checked)
         if resource.full_url is not None:
-            self._kinds.setdefault(reference_names.plain(resource.full_url), checked.kind)
+            self._kinds.setdefault(reference_names.normalise_reference(resource.full_url), checked.kind)
         place: int | None = None
         if checked.faults:
             self.found.left_out.add(*checked.faults)
@@ -316,10 +316,10 @@ def _not_theirs(about: About, known: set[int | None], people: Directory) -> tupl
 def _names(checked: ValidatedResource) -> set[str]:
     found = set() if checked.id is None else {f"{checked.kind}/{checked.id}"}
     if checked.resource.full_url is not None:
-        found.add(reference_names.plain(checked.resource.full_url))
+        found.add(reference_names.normalise_reference(checked.resource.full_url))
     return found
 
 
 def _own_names(kept: SpooledResource) -> set[str]:
     found = set() if kept.id is None else {f"{kept.kind}/{kept.id}"}
-    return found if kept.full_url is None else found | {reference_names.plain(kept.full_url)}
+    return found if kept.full_url is None else found | {reference_names.normalise_reference(kept.full_url)}

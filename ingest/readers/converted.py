@@ -61,7 +61,7 @@ def names(digest: bytes) -> uuid.UUID:
     return uuid.UUID(bytes=digest[:16], version=4)
 
 
-def named(base: uuid.UUID, *what: object) -> str:
+def resource_urn(base: uuid.UUID, *what: object) -> str:
     """Return the deterministic URN of one resource in a document."""
     return uuid.uuid5(base, " ".join(map(str, what))).urn
 

@@ -140,7 +140,7 @@ def _again(item: Mapping[str, Any], index: int, urls: dict[str, int], ids: dict[
     """Return an error message if an entry repeats an earlier fullUrl or id, which a transaction forbids."""
     url, resource = item.get("fullUrl"), item["resource"]
     if isinstance(url, str):
-        first = urls.setdefault(reference_names.plain(url), index)
+        first = urls.setdefault(reference_names.normalise_reference(url), index)
         if first != index:
             return f"has the fullUrl of entry[{first}] again (bdl-7)"
     if isinstance(resource.get("id"), str):

@@ -22,7 +22,7 @@ _COUNTED: Final = re.compile(r"[^0-9]*[0-9]*")
 _OF_RECORD: Final = re.compile(r"(?P<base>https?://.+)/[A-Z][A-Za-z]+/[^/]+")
 
 
-class Charted(Protocol):
+class ChartSource(Protocol):
     """One patient's records and their source file."""
 
     @property
@@ -36,7 +36,7 @@ class Charted(Protocol):
         ...
 
 
-def name_patients(parts: Sequence[Charted], spool: Spool) -> None:
+def name_patients(parts: Sequence[ChartSource], spool: Spool) -> None:
     """Give each chart without a Patient the one from its folder, if exactly one matches with certainty."""
     nameless = {id(part.chart): part for part in parts if part.chart.person is None}
     if not nameless:

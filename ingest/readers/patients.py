@@ -51,7 +51,7 @@ def person_of(checked: ValidatedResource, place: int | None, called: Iterable[st
         checked.resource.full_url,
         [] if place is None else [place],
         {*called, *(f"?{one.get('system') or ''}|{one['value']}" for one in numbers)},
-        {names.plain(other) for other in others},
+        {names.normalise_reference(other) for other in others},
         value if place is None and "resourceType" in value else None,
     )
 

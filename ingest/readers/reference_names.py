@@ -14,7 +14,7 @@ _RELATIVE: Final = re.compile(r"(?:.*/)?([A-Z][A-Za-z]+/[^/?#\s]+)")
 _URN: Final = re.compile(r"urn:(?:uuid|oid):", re.IGNORECASE)
 
 
-def plain(reference: str) -> str:
+def normalise_reference(reference: str) -> str:
     """Remove a reference's version and fragment, and lower-case a URN, as RFC 4122 compares UUIDs."""
     name = reference.partition("#")[0].partition("/_history/")[0]
     return name.lower() if _URN.match(name) else name

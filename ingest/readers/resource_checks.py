@@ -153,7 +153,7 @@ class _References:
                 self._about.update(dict.fromkeys(f"?{one}" for one in wanted))
             self._allowed(found, conditional["type"])
             return
-        name = reference_names.plain(literal)
+        name = reference_names.normalise_reference(literal)
         if reference_names.is_urn(name):
             self._open.append(UnresolvedReference(found.path, name, found.targets))
             (self._about if is_about else self._links)[name] = None

@@ -32,7 +32,7 @@ from consilium.node.peers.messages import LIMITS, BatchRequest, BlocksRequest, K
 from consilium.node.peers.port import Peers
 from consilium.node.sync.read_throttle import ReadThrottle
 from consilium.node.sync.synchroniser import Synchroniser
-from consilium.runtime.threads import checked
+from consilium.runtime.threads import in_verification_thread
 
 FORGED_WEIGHT: Final = 50
 ATTACHED_PARTS: Final = 16
@@ -119,7 +119,9 @@ class Router:
         if _is_light(message):
             verified = verify_message(message, self._executor.context.chain_id, validators)
         else:
-            verified = await checked(verify_message, message, self._executor.context.chain_id, validators)
+            verified = await in_verification_thread(
+                verify_message, message, self._executor.context.chain_id, validators
+            )
         await self._inbox.receive(MessageReceived(verified))
 
     async def _batch(self, peer: bytes, body: bytes) -> None:
@@ -129,7 +131,9 @@ class Router:
             if len(body) <= INLINE_BATCH_BYTES:
                 batch, digest = open_batch(body, self._executor.context.chain_id)
             else:
-                batch, digest = await checked(open_batch, body, self._executor.context.chain_id)
+                batch, digest = await in_verification_thread(
+                    open_batch, body, self._executor.context.chain_id
+                )
         except Refused as refusal:
             raise PeerFault(str(refusal), FORGED_WEIGHT) from None
         if digest in self._checking or self._mempool.batch(digest) is not None:

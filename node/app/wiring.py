@@ -43,7 +43,13 @@ from consilium.node.consensus.inbox import Inbox
 from consilium.node.consensus.joining import Joining
 from consilium.node.consensus.key_grace import ReplacedKeyGrace
 from consilium.node.consensus.member_names import voted_ever, voted_now
-from consilium.node.consensus.membership import MEMBERS_MAX, absent, may_change_members, members, reached
+from consilium.node.consensus.membership import (
+    MEMBERS_MAX,
+    connected_validator_count,
+    describe_absent_validators,
+    may_change_members,
+    members,
+)
 from consilium.node.consensus.quorum_watch import QuorumWatch
 from consilium.node.consensus.restart import KINDS as RESTART_KINDS, Restart
 from consilium.node.consensus.rule_watch import RuleWatch
@@ -204,8 +210,10 @@ class _Node:
         self._promises = VoteLogWriter(parts.stores.promises, partial(self._metrics.synced, "promise"))
         self._broadcasts = Broadcasts(self._mesh, executor)
         self._quorum_watch = QuorumWatch(
-            lambda: reached(executor, parts.key.public, self._mesh.connected()),
-            lambda: absent(executor, parts.key.public, self._mesh.connected(), self._names),
+            lambda: connected_validator_count(executor, parts.key.public, self._mesh.connected()),
+            lambda: describe_absent_validators(
+                executor, parts.key.public, self._mesh.connected(), self._names
+            ),
             lambda: executor.context.validators,
             validates=config.node.role == "validator",
         )

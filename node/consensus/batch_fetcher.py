@@ -16,7 +16,7 @@ import structlog
 from consilium.consensus.io import HoldBatches
 from consilium.ledger import codec
 from consilium.node.consensus.decided_blocks import payload_within_limits
-from consilium.node.consensus.ports import Outlet
+from consilium.node.consensus.ports import MeshSender
 from consilium.node.mempool.pool import Mempool
 from consilium.node.peers.messages import BatchRequest, Kind
 from consilium.p2p.frame import Lane
@@ -30,7 +30,7 @@ _log = structlog.get_logger("consilium.driver")
 class BatchFetcher:
     """Fetches a block's batches, and calls `held` with the block hash once all are in the mempool."""
 
-    def __init__(self, mempool: Mempool, outlet: Outlet, held: Callable[[bytes], None]) -> None:
+    def __init__(self, mempool: Mempool, outlet: MeshSender, held: Callable[[bytes], None]) -> None:
         self._mempool = mempool
         self._outlet = outlet
         self._held = held

@@ -11,7 +11,7 @@ import asyncio
 from typing import Final
 
 from consilium.node.consensus.executor import Executor
-from consilium.node.consensus.ports import Outlet
+from consilium.node.consensus.ports import MeshSender
 from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 
@@ -22,7 +22,7 @@ ANNOUNCE_S: Final = 0.05
 class Broadcasts:
     """The driver's outgoing interface to the mesh. Use it from one event loop."""
 
-    def __init__(self, mesh: Outlet, executor: Executor) -> None:
+    def __init__(self, mesh: MeshSender, executor: Executor) -> None:
         self._mesh = mesh
         self._executor = executor
         self._announcing: asyncio.TimerHandle | None = None

@@ -50,7 +50,7 @@ from consilium.node.consensus.evidence_reporter import EvidenceQueue
 from consilium.node.consensus.executor import Commit, Executor
 from consilium.node.consensus.inbox import Delivery, Inbox
 from consilium.node.consensus.lagging_peers import LaggingPeers
-from consilium.node.consensus.ports import Clock, Follower, Keeper, Outlet
+from consilium.node.consensus.ports import BlockSynchroniser, Clock, MeshSender, VoteLogPersister
 from consilium.node.consensus.proposal_delay import ProposalDelay
 from consilium.node.mempool.pool import Mempool
 from consilium.node.peers.messages import Kind
@@ -85,11 +85,11 @@ class Driver:
         replica: Replica,
         executor: Executor,
         mempool: Mempool,
-        keeper: Keeper,
-        outlet: Outlet,
+        keeper: VoteLogPersister,
+        outlet: MeshSender,
         clock: Clock,
         inbox: Inbox,
-        synchroniser: Follower,
+        synchroniser: BlockSynchroniser,
         evidence: EvidenceQueue,
         on_commit: Callable[[Commit], None],
         seal_delay_s: float = SEAL_DELAY_S,

@@ -33,7 +33,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault, Refused
 from consilium.node.consensus.executor import Executor
-from consilium.node.consensus.ports import Outlet
+from consilium.node.consensus.ports import MeshSender
 from consilium.node.consensus.quorum_clock import QuorumClock
 from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
@@ -75,7 +75,7 @@ class _Question:
     heard: asyncio.Event = field(default_factory=asyncio.Event)
 
 
-class Confirmed(NamedTuple):
+class CompletedFreshnessCheck(NamedTuple):
     """A completed freshness check: its monotonic start time and the height that it required."""
 
     asked_s: float
@@ -96,7 +96,7 @@ class Freshness:
         validates: bool,
         executor: Executor,
         replica: Replica,
-        outlet: Outlet,
+        outlet: MeshSender,
         about: Callable[[bytes], str],
         remembers: Callable[[], bool],
         clock_ms: Callable[[], int],
@@ -115,8 +115,8 @@ class Freshness:
         self._loop = asyncio.get_running_loop()
         self.time = QuorumClock(clock_ms, test_ahead_ms, self._loop.time)
         self._open: dict[bytes, _Question] = {}
-        self._upcoming: asyncio.Task[Confirmed | None] | None = None
-        self._asking: set[asyncio.Task[Confirmed | None]] = set()
+        self._upcoming: asyncio.Task[CompletedFreshnessCheck | None] | None = None
+        self._asking: set[asyncio.Task[CompletedFreshnessCheck | None]] = set()
         self._asked_s = float("-inf")
         self._block_s = self._loop.time()
         self._outsiders = asyncio.Semaphore(WITNESSED_MAX)
@@ -124,7 +124,7 @@ class Freshness:
         """The nonces of forwarded requests, mapped to the peer that sent them."""
         self._passed_at: dict[bytes, float] = {}
         self._heard: tuple[int, int] = (0, 0)
-        self.confirmed: Confirmed | None = None
+        self.confirmed: CompletedFreshnessCheck | None = None
         """The most recent successful freshness check."""
 
     # Public methods
@@ -242,7 +242,7 @@ class Freshness:
         context = self._executor.context
         self.time.learn(context.validators, self._validators(), counts_itself=self._votes())
 
-    async def _ask(self) -> Confirmed | None:
+    async def _ask(self) -> CompletedFreshnessCheck | None:
         """Send a request and wait for a quorum and the required blocks. Return None on timeout."""
         connected = self._outlet.connected()
         all_know = all(self._knows(peer) for peer in self._validators() if peer in connected)
@@ -264,7 +264,7 @@ class Freshness:
         finally:
             self._loop.call_later(LATE_S, self._open.pop, question.nonce, None)
 
-    async def _settled(self, question: _Question) -> Confirmed:
+    async def _settled(self, question: _Question) -> CompletedFreshnessCheck:
         while True:
             question.heard.clear()
             heights = dict(question.heights)
@@ -273,7 +273,7 @@ class Freshness:
             needed = needed_height(heights, self._executor.coming_validators())
             self._heard = len(heights), needed or 0
             if needed is not None and self._executor.store.tip.height >= needed:
-                found = Confirmed(question.asked_s, needed)
+                found = CompletedFreshnessCheck(question.asked_s, needed)
                 if self.confirmed is None or found.asked_s > self.confirmed.asked_s:
                     self.confirmed = found
                 return found

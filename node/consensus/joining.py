@@ -15,7 +15,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.transaction import Operation
 from consilium.node.consensus.executor import Executor
-from consilium.node.consensus.ports import Follower
+from consilium.node.consensus.ports import BlockSynchroniser
 from consilium.node.consensus.restart import Restart
 from consilium.node.mempool.submitter import Submitter
 
@@ -32,7 +32,7 @@ class Joining:
         key: SigningKey,
         submitter: Submitter,
         executor: Executor,
-        synchroniser: Follower,
+        synchroniser: BlockSynchroniser,
         restart: Restart,
     ) -> None:
         self._key = key

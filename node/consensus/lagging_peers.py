@@ -13,7 +13,7 @@ from typing import Final
 
 from consilium.consensus.messages import encode_message
 from consilium.node.consensus.executor import Executor
-from consilium.node.consensus.ports import Outlet
+from consilium.node.consensus.ports import MeshSender
 from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 
@@ -25,7 +25,9 @@ PEERS_SHOWN_MAX: Final = 256
 class LaggingPeers:
     """Replies to lagging peers on one event loop. `failed` receives any error from a reply task."""
 
-    def __init__(self, executor: Executor, outlet: Outlet, failed: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, executor: Executor, outlet: MeshSender, failed: Callable[[BaseException], None]
+    ) -> None:
         self._executor = executor
         self._outlet = outlet
         self._failed = failed

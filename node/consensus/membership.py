@@ -43,7 +43,7 @@ def members(executor: Executor, configured: Sequence[Peer]) -> dict[bytes, Addre
 
 def reaches_quorum(executor: Executor, key: bytes, connected: frozenset[bytes]) -> bool:
     """Whether a node with this key is connected to so many validators that, with itself, they can decide."""
-    return reached(executor, key, connected) >= executor.context.validators.quorum
+    return connected_validator_count(executor, key, connected) >= executor.context.validators.quorum
 
 
 def needed(validators: ValidatorSet, *, validates: bool) -> int:
@@ -54,12 +54,14 @@ def needed(validators: ValidatorSet, *, validates: bool) -> int:
     return validators.quorum if validates else 1
 
 
-def reached(executor: Executor, key: bytes, connected: frozenset[bytes]) -> int:
+def connected_validator_count(executor: Executor, key: bytes, connected: frozenset[bytes]) -> int:
     """How many validators of the present height are connected, this node among them."""
     return sum(1 for one in executor.context.validators.keys if one == key or one in connected)
 
 
-def absent(executor: Executor, key: bytes, connected: frozenset[bytes], names: Mapping[bytes, str]) -> str:
+def describe_absent_validators(
+    executor: Executor, key: bytes, connected: frozenset[bytes], names: Mapping[bytes, str]
+) -> str:
     """Return a phrase that lists the disconnected validators, by institution name if it is known."""
     away = [one for one in executor.context.validators.keys if one != key and one not in connected]
     told = [names.get(one) or f"node {one.hex()[:UNNAMED_CHARS]}…" for one in away]
@@ -68,7 +70,9 @@ def absent(executor: Executor, key: bytes, connected: frozenset[bytes], names: M
     return " and ".join(filter(None, (", ".join(told[:-1]), *told[-1:])))
 
 
-def waiting(whom: str, reachable: int, validators: ValidatorSet, *, validates: bool = True) -> str:
+def quorum_wait_message(
+    whom: str, reachable: int, validators: ValidatorSet, *, validates: bool = True
+) -> str:
     """Return a message that says which validators the node is waiting for."""
     known = len(validators.validators)
     return SENTENCES["node.waiting"].format(

@@ -17,7 +17,7 @@ class Clock(Protocol):
     def __call__(self) -> Now: ...
 
 
-class Outlet(Protocol):
+class MeshSender(Protocol):
     """The sending side of the mesh, with an explicit channel."""
 
     def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane) -> bool: ...
@@ -27,7 +27,7 @@ class Outlet(Protocol):
     def connected(self) -> frozenset[bytes]: ...
 
 
-class Follower(Protocol):
+class BlockSynchroniser(Protocol):
     """Fetches the blocks that this node lacks."""
 
     def hint(self, peer: bytes, height: int) -> None: ...
@@ -41,7 +41,7 @@ class Follower(Protocol):
     def tip_of(self, peer: bytes) -> int: ...
 
 
-class Keeper(Protocol):
+class VoteLogPersister(Protocol):
     """Persists vote log entries. It blocks, so call it in a thread."""
 
     def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None: ...

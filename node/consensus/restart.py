@@ -43,7 +43,7 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.decided_blocks import nothing_held
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.inbox import Inbox
-from consilium.node.consensus.ports import Follower, Keeper, Outlet
+from consilium.node.consensus.ports import BlockSynchroniser, MeshSender, VoteLogPersister
 from consilium.node.mempool.submitter import Submitter
 from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
@@ -80,10 +80,10 @@ class Restart:
         promise: Promise | None,
         executor: Executor,
         replica: Replica,
-        outlet: Outlet,
+        outlet: MeshSender,
         inbox: Inbox,
-        synchroniser: Follower,
-        keeper: Keeper,
+        synchroniser: BlockSynchroniser,
+        keeper: VoteLogPersister,
         submitter: Submitter | None,
     ) -> None:
         self._key = key

@@ -59,7 +59,7 @@ class StateSource(Protocol):
         ...
 
 
-class Trusted(NamedTuple):
+class TrustedHeader(NamedTuple):
     """A header that the verifier knows: its height, and its hash (32 bytes)."""
 
     height: int
@@ -140,7 +140,7 @@ class ReceiptCustodian:
         nodes: Sequence[StateSource],
         institution: bytes,
         build: Callable[[_View], Custodian],
-        trusted: Trusted | None = None,
+        trusted: TrustedHeader | None = None,
     ) -> None:
         if len(nodes) < TIPS_MIN:
             raise ValueError(f"a custodian without a node needs at least {TIPS_MIN} nodes to query")

@@ -41,7 +41,7 @@ from consilium.node.mempool.signature_process import (
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.hardening import SECRETS
 from consilium.runtime.retry import RESTART
-from consilium.runtime.threads import checked, entered
+from consilium.runtime.threads import entered, in_verification_thread
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "consilium.node.mempool.signature_process")
 INLINE_TRANSACTIONS_MAX: Final = 2
@@ -232,7 +232,7 @@ class Checker:
         if len(raws) <= INLINE_TRANSACTIONS_MAX:
             return verify_all(raws, chain_id)
         if not self._alive:
-            return await checked(verify_all, raws, chain_id)
+            return await in_verification_thread(verify_all, raws, chain_id)
         opened = await turns.opened(raws, chain_id)
         claims = [one.claim for one in opened if isinstance(one, Opened)]
         pieces = [b"".join(claims[at : at + CLAIMS_MAX]) for at in range(0, len(claims), CLAIMS_MAX)]
@@ -242,7 +242,7 @@ class Checker:
     async def _check(self, claims: Sequence[bytes], queue: deque[_VerifyRequest]) -> bytes:
         """Verify groups of claims, and return one result byte per claim."""
         if not self._alive:
-            return await checked(verify_claims, b"".join(claims))
+            return await in_verification_thread(verify_claims, b"".join(claims))
         pieces = [_VerifyRequest(one, asyncio.get_running_loop().create_future()) for one in claims]
         queue.extend(pieces)
         self._hand_out()
@@ -255,7 +255,9 @@ class Checker:
             raise
         return b"".join(
             [
-                answer if isinstance(answer, bytes) else await checked(verify_claims, piece.claims)
+                answer
+                if isinstance(answer, bytes)
+                else await in_verification_thread(verify_claims, piece.claims)
                 for piece, answer in zip(pieces, answers, strict=True)
             ]
         )

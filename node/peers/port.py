@@ -1,6 +1,6 @@
 """The mesh interface that most node components use: list peers, send messages and report faults.
 
-It sends on the bulk channel. Consensus uses `node.consensus.ports.Outlet` to reach the vote channel.
+It sends on the bulk channel. Consensus uses `node.consensus.ports.MeshSender` to reach the vote channel.
 """
 
 from __future__ import annotations

@@ -94,7 +94,7 @@ class NodeApi(Protocol):
     async def open_own(self, asked: LocalAccessRequest) -> bytes:
         """Log a practitioner's local read of the institution's records, then return their encrypted data keys.
 
-        Raises Refused `readings.not_yours`, and the errors of `OwnRecordsDesk.open`.
+        Raises Refused `readings.not_yours`, and the errors of `LocalReadService.open`.
         """
         ...
 

@@ -11,8 +11,13 @@ from consilium.appkit.contract_digests import differing
 from consilium.consensus.replica import Replica
 from consilium.ledger.genesis import Genesis
 from consilium.node.consensus.executor import Executor
-from consilium.node.consensus.membership import absent, needed, reached, waiting
-from consilium.node.consensus.ports import Follower
+from consilium.node.consensus.membership import (
+    connected_validator_count,
+    describe_absent_validators,
+    needed,
+    quorum_wait_message,
+)
+from consilium.node.consensus.ports import BlockSynchroniser
 from consilium.node.custody.custody import Custody
 from consilium.node.mempool.pool import Mempool
 from consilium.p2p.mesh import Mesh
@@ -49,7 +54,7 @@ class NodeStatus:
     replica: Replica
     mempool: Mempool
     mesh: Mesh
-    synchroniser: Follower
+    synchroniser: BlockSynchroniser
     custody: Custody
     sections: Mapping[str, Callable[[], Any]]
     """Status providers by section name: `storage`, `sync`, `emergencies`, `own_readings`, `key`, `wallet`, `ending`,
@@ -130,13 +135,13 @@ class NodeStatus:
         if synchroniser.catching_up:
             return False, f"catching up: at {context.height - 1} of {synchroniser.best_known}"
         connected = self.mesh.connected()
-        reachable = reached(self.executor, self.node.key, connected)
+        reachable = connected_validator_count(self.executor, self.node.key, connected)
         validates = self.node.role == "validator"
         if reachable < needed(context.validators, validates=validates):
             if standing["reason"]:
                 return False, str(standing["reason"])  # Peers do not accept this node yet.
-            whom = absent(self.executor, self.node.key, connected, self.names)
-            return False, waiting(whom, reachable, context.validators, validates=validates)
+            whom = describe_absent_validators(self.executor, self.node.key, connected, self.names)
+            return False, quorum_wait_message(whom, reachable, context.validators, validates=validates)
         if silent := self.sections["voting"]()["silent"]:
             return False, str(silent)
         age_ms = self.sections["clock"]()["confirmed_age_ms"]

@@ -206,7 +206,7 @@ class Session:
             await self._send(_dropped(subscription, code, detail))
 
     async def _send(self, frame: bytes) -> None:
-        """Write one text frame. Raises Gone if the peer has disconnected or is dropped for being slow."""
+        """Write one text frame. Raises SocketClosed if the peer has disconnected or is dropped for being slow."""
         if self._closing is not None or self._connection.closed:
             raise SocketClosed
         try:

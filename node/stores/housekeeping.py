@@ -16,7 +16,7 @@ import structlog
 
 from consilium.ledger.errors import Refused
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS
-from consilium.node.stores.space import Merging, look
+from consilium.node.stores.space import CompactionSettings, check_disk_space
 from consilium.runtime.threads import Bulkhead, in_thread
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore
@@ -116,8 +116,8 @@ def measure(
     chain: ChainStore, store: KeyValue, data_dir: Path, keep_blocks: int, write_buffer_bytes: int = 0
 ) -> dict[str, Any]:
     """Measure disk usage. The `chain` breakdown by kind is approximate: it excludes LevelDB's write-ahead log."""
-    merging = Merging(data_dir / CHAIN_FOLDER, write_buffer_bytes)
-    space = look([data_dir, *(data_dir / name for name in FOLDERS)], merging)
+    merging = CompactionSettings(data_dir / CHAIN_FOLDER, write_buffer_bytes)
+    space = check_disk_space([data_dir, *(data_dir / name for name in FOLDERS)], merging)
     return {
         "chain": {
             kind: sum(store.size_bytes(prefix) for prefix in prefixes)

@@ -38,7 +38,7 @@ class Logged(Protocol):
 _E = TypeVar("_E", bound=Wire)
 
 
-def placed(entry: _E, institution: bytes, sequence: int, previous: bytes) -> _E:
+def with_log_position(entry: _E, institution: bytes, sequence: int, previous: bytes) -> _E:
     """Return the entry with its institution, sequence number and predecessor hash set."""
     return msgspec.structs.replace(entry, institution=institution, sequence=sequence, previous=previous)
 
@@ -56,7 +56,7 @@ def newer(raw: bytes, sequence: int, known: int) -> str:
     return f"entry {sequence} is of version {version}: a newer program wrote it, and this one knows {known}"
 
 
-def flaw(logged: Logged, institution: bytes, sequence: int, previous: bytes) -> str:
+def entry_problem(logged: Logged, institution: bytes, sequence: int, previous: bytes) -> str:
     """Return why an entry is invalid at this position in the log, or an empty string."""
     entry = logged.entry
     if (entry.sequence, entry.previous, entry.institution) != (sequence, previous, institution):

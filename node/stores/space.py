@@ -31,7 +31,7 @@ class Space(NamedTuple):
     warning: str
 
 
-class Merging(NamedTuple):
+class CompactionSettings(NamedTuple):
     """The chain store's folder and `[storage] write_buffer_bytes`, which determine the space needed for compaction."""
 
     folder: Path
@@ -46,7 +46,7 @@ class Merging(NamedTuple):
         return MERGED_TABLES_MAX * self.write_buffer_bytes if is_its else 0
 
 
-def look(folders: Iterable[Path], chain: Merging | None = None) -> Space:
+def check_disk_space(folders: Iterable[Path], chain: CompactionSettings | None = None) -> Space:
     """Check the disks that hold these folders. An inaccessible disk causes a warning."""
     seen: set[int] = set()
     free: list[int] = []

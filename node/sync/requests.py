@@ -24,7 +24,7 @@ from consilium.node.peers.snapshot_messages import (
     SnapshotOffer,
     SnapshotRequest,
 )
-from consilium.runtime.threads import checked
+from consilium.runtime.threads import in_verification_thread
 
 FAULT_WEIGHT: Final = 50
 UNASKED_WEIGHT: Final = 5
@@ -111,7 +111,7 @@ class Requests:
         """Handle a response. Raises PeerFault if it is malformed or unsolicited."""
         shape = SHAPES[kind]
         try:
-            answer = await checked(codec.decode, body, shape.type, LIMITS[kind])
+            answer = await in_verification_thread(codec.decode, body, shape.type, LIMITS[kind])
         except Refused as refusal:
             raise PeerFault(str(refusal), FAULT_WEIGHT) from None
         key = (peer, kind, shape.request(answer))

@@ -34,8 +34,8 @@ from consilium.node.peers.port import Peers
 from consilium.node.peers.snapshot_messages import LEAVES_HEIGHTS_MAX, LeavesRequest, PartRequest, RunRequest
 from consilium.node.sync.requests import FAULT_WEIGHT, Requests
 from consilium.runtime.retry import Retry
-from consilium.runtime.threads import checked, in_thread
-from consilium.storage.staging import Staging, Wanted
+from consilium.runtime.threads import in_thread, in_verification_thread
+from consilium.storage.staging import MissingBlock, Staging
 
 OFFER_TIMEOUT_S: Final = 5.0
 PIECE_TIMEOUT_S: Final = 10.0
@@ -245,7 +245,7 @@ class StateSync:
         if answer is None or answer.manifest is None:
             return None
         try:
-            certified = await checked(_proved, answer.manifest, self._genesis)
+            certified = await in_verification_thread(_proved, answer.manifest, self._genesis)
         except Refused as refusal:
             self._refuse(peer, refusal)
             return None
@@ -317,7 +317,7 @@ class StateSync:
             async with self._writing:
                 await in_thread(self._staging.put_branch, prefix, [slot for slot, _ in children])
             return [(prefix + bytes((slot,)), below) for slot, below in children]
-        rows = await checked(check_rows, answer.part, prefix, expected)
+        rows = await in_verification_thread(check_rows, answer.part, prefix, expected)
         async with self._writing:
             await in_thread(self._staging.put_rows, prefix, rows)
         return []
@@ -328,11 +328,11 @@ class StateSync:
         while (wanted := await in_thread(self._staging.wanted_block, certified)) is not None:
             await self._from_anybody(self._run, wanted)
 
-    async def _run(self, peer: bytes, wanted: Wanted) -> bool:
+    async def _run(self, peer: bytes, wanted: MissingBlock) -> bool:
         answer = await self._requests.run(peer, RunRequest(wanted.height, BLOCKS_MAX), PIECE_TIMEOUT_S)
         if answer is None or not answer.blocks:
             return False
-        await checked(check_run, answer.blocks, wanted.height, wanted.hash)
+        await in_verification_thread(check_run, answer.blocks, wanted.height, wanted.hash)
         await in_thread(self._staging.put_run, answer.blocks)
         return True
 
@@ -355,7 +355,7 @@ class StateSync:
         if answer is None or not answer.heights:
             return 0
         taken = wanted[: min(run, len(answer.heights))]
-        ids = await checked(_ids_of, answer.heights, [root for _, root in taken])
+        ids = await in_verification_thread(_ids_of, answer.heights, [root for _, root in taken])
         rows = [
             (height, leaves, found)
             for (height, _), leaves, found in zip(taken, answer.heights, ids, strict=False)

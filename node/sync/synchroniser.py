@@ -34,7 +34,7 @@ from consilium.node.peers.messages import (
 )
 from consilium.node.peers.port import Peers
 from consilium.node.sync.peer_tips import PeerTips
-from consilium.runtime.threads import checked
+from consilium.runtime.threads import in_verification_thread
 
 RESPONSE_TIMEOUT_S: Final = 4.0
 HEDGE_S: Final = 1.0
@@ -300,7 +300,7 @@ class Synchroniser:
 
     async def _decode(self, peer: bytes, body: bytes) -> list[DecidedBlock]:
         try:
-            return list((await checked(codec.decode, body, Blocks, BLOCKS_BYTES_MAX)).blocks)
+            return list((await in_verification_thread(codec.decode, body, Blocks, BLOCKS_BYTES_MAX)).blocks)
         except Refused as refusal:
             self._peers.fault(peer, PeerFault(str(refusal), FAULT_WEIGHT))
             return []
@@ -311,7 +311,7 @@ class Synchroniser:
         wanted = [decided for decided in blocks if decided.block.height >= context.height]
         opened = await asyncio.gather(
             *(
-                checked(open_some, some, context.chain_id, self._held, context.validators)
+                in_verification_thread(open_some, some, context.chain_id, self._held, context.validators)
                 for some in _shares(wanted)
             )
         )
@@ -330,7 +330,7 @@ class Synchroniser:
                 if all(sealed_by(one, context.validators) for one in run):
                     run = check_run(run, context)
                 else:
-                    run = await checked(check_run, run, context)
+                    run = await in_verification_thread(check_run, run, context)
             except PeerFault as fault:
                 self._peers.fault(peer, fault)
                 return

@@ -16,7 +16,7 @@ from typing import Final
 import structlog
 
 from consilium.ledger.errors import Refused
-from consilium.runtime.files import FileVersion, mark
+from consilium.runtime.files import FileVersion, change_marker
 
 LOOK_EVERY_S: Final = 2.0
 
@@ -87,7 +87,7 @@ class Certificate:
         self.problem = problem
 
     def _marks(self) -> list[FileVersion]:
-        return [mark(Path(file)) for file in (*self._files, self._clients) if file]
+        return [change_marker(Path(file)) for file in (*self._files, self._clients) if file]
 
     def _load(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -57,7 +57,7 @@ class Reservation:
 
 
 @contextlib.contextmanager
-def held_for_nodes(places: Iterable[tuple[str, int]]) -> Iterator[None]:
+def reserve_node_ports(places: Iterable[tuple[str, int]]) -> Iterator[None]:
     """Reserve the nodes' ports while they start, so that no outgoing connection takes one.
 
     A port that cannot be reserved is skipped; the node reports the conflict when it starts.
@@ -70,7 +70,7 @@ def held_for_nodes(places: Iterable[tuple[str, int]]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def chosen_and_held(host: str, wanted: int) -> Iterator[int]:
+def reserve_port(host: str, wanted: int) -> Iterator[int]:
     """Reserve a port on all of a host's addresses for a process that starts in the block.
 
     Yields `wanted`, or a free port if that is 0 or in use. Yields 0 if none is found, so that the process chooses
@@ -121,7 +121,7 @@ def is_free(host: str, port: int) -> bool:
     return False
 
 
-def is_here(host: str) -> bool:
+def is_local_host(host: str) -> bool:
     """Return whether a host is an address or name of this machine."""
     with contextlib.suppress(OSError):
         for _, address in addresses_of(host):

@@ -50,7 +50,7 @@ async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> di
     best = ceiling.measure()
     with tempfile.TemporaryDirectory(prefix="consilium-devices-") as name:
         async with LocalCluster(4, settings=QUIET) as cluster:
-            session, scales = cluster.session(0), Scales(cluster.session(0).rpc)
+            session, scales = cluster.session(0), SubmissionMeter(cluster.session(0).rpc)
 
             async def pass_time(ms: int) -> None:
                 before = scales.bytes
@@ -81,7 +81,7 @@ async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> di
     return {"rounds": [figures], "median": figures, "examples": list(found.wrong[:10])}
 
 
-class Scales:
+class SubmissionMeter:
     """Counts the bytes that a client submits, which is how much the chain grows."""
 
     def __init__(self, client: RpcClient) -> None:
@@ -96,7 +96,7 @@ class Scales:
 
 
 async def days(
-    cluster: LocalCluster, folder: Path, count: int, scales: Scales, progress: Callable[[str], None]
+    cluster: LocalCluster, folder: Path, count: int, scales: SubmissionMeter, progress: Callable[[str], None]
 ) -> dict[str, float]:
     """Record one day of device readings, one every five minutes, for the given number of patients."""
     session = cluster.session(0)

@@ -27,7 +27,7 @@ _OK: Final = b'"code":"ok"'
 
 
 @dataclass(slots=True)
-class Answered:
+class CompletedCall:
     """A completed call: its scheduled time and response time (monotonic seconds), and its transaction counts."""
 
     due_s: float
@@ -40,7 +40,7 @@ class Answered:
 class Tally:
     """The responses and failures that all clients observed in one round."""
 
-    answers: list[Answered] = field(default_factory=list)
+    answers: list[CompletedCall] = field(default_factory=list)
     codes: dict[str, int] = field(default_factory=dict)
     lost: int = 0
     """Calls whose connection broke: their transactions may be committed all the same."""
@@ -54,7 +54,7 @@ class Tally:
             self.failed += committed - raw.count(_OK)
         if committed != count:
             self._name_refusals(raw, count)
-        self.answers.append(Answered(due_s, time.perf_counter(), committed, count - committed))
+        self.answers.append(CompletedCall(due_s, time.perf_counter(), committed, count - committed))
         return count - committed
 
     def _name_refusals(self, raw: bytes, count: int) -> None:

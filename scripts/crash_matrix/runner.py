@@ -29,7 +29,7 @@ from consilium.node.stores.disk import (
 from consilium.runtime.logging.setup import configure_logging
 from consilium.testkit.cluster.processes import LOG_FILE
 from scripts.crash_matrix.overheard import VoteBroadcastingMesh
-from scripts.crash_matrix.strike import Striker, struck
+from scripts.crash_matrix.strike import FaultInjector, struck
 
 STATUS_REFUSED: Final = 1
 STATUS_BROKEN: Final = 4
@@ -60,7 +60,7 @@ def _node(folder_name: str, armed: bool) -> None:
 
 
 def _run(folder: Path, armed: bool) -> int:
-    striker = Striker(folder)
+    striker = FaultInjector(folder)
     if armed:
         striker.arm()
 

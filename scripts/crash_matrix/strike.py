@@ -39,14 +39,14 @@ class Strike(msgspec.Struct, frozen=True):
     action: Action
 
 
-class Begun(NamedTuple):
+class DiskOperation(NamedTuple):
     """A disk operation in progress: the fault to inject, and whether its store had already failed."""
 
     strike: Strike | None
     late: bool
 
 
-class Striker:
+class FaultInjector:
     """The fault injector, which counts the disk operations of all store wrappers in a process."""
 
     def __init__(self, folder: Path) -> None:
@@ -63,10 +63,10 @@ class Striker:
         with self._lock:
             self._strike, self._left = strike, strike.nth
 
-    def before(self, effect: str) -> Begun:
+    def before(self, effect: str) -> DiskOperation:
         """Register the start of a disk operation, and determine whether to inject the fault into it."""
         with self._lock:
-            begun = Begun(None, _store_of(effect) in self._failed)
+            begun = DiskOperation(None, _store_of(effect) in self._failed)
             strike = self._strike
             if strike is None or strike.effect not in ("any", effect):
                 return begun
@@ -81,7 +81,7 @@ class Striker:
                 system_faults.fill_disk()
             case "no-sync":
                 system_faults.fail_syncs()
-        return Begun(strike, begun.late)
+        return DiskOperation(strike, begun.late)
 
     @contextmanager
     def watching(self, effect: str) -> Iterator[None]:
@@ -96,7 +96,7 @@ class Striker:
             raise
         self.after(effect, begun)
 
-    def after(self, effect: str, begun: Begun) -> None:
+    def after(self, effect: str, begun: DiskOperation) -> None:
         """Register that a disk operation returned without an exception."""
         if begun.strike is not None and begun.strike.action == "kill-after":
             os.kill(os.getpid(), signal.SIGKILL)
@@ -104,10 +104,10 @@ class Striker:
             os.write(2, f"crash: {effect} {LATE_TEXT}\n".encode())
 
 
-class StruckStore:
+class FaultInjectingStore:
     """A key-value store wrapper that injects faults into writes."""
 
-    def __init__(self, inner: KeyValue, effect: str, striker: Striker) -> None:
+    def __init__(self, inner: KeyValue, effect: str, striker: FaultInjector) -> None:
         self._inner = inner
         self._effect = effect
         self._striker = striker
@@ -140,10 +140,10 @@ class StruckStore:
         self._inner.close()
 
 
-class StruckPromises:
+class FaultInjectingVoteLog:
     """A vote log wrapper that injects faults into writes."""
 
-    def __init__(self, inner: Promises, striker: Striker) -> None:
+    def __init__(self, inner: Promises, striker: FaultInjector) -> None:
         self._inner = inner
         self._striker = striker
 
@@ -166,11 +166,11 @@ def _store_of(effect: str) -> str:
     return effect.partition(".")[0]
 
 
-def struck(stores: Stores, striker: Striker) -> Stores:
+def struck(stores: Stores, striker: FaultInjector) -> Stores:
     """Wrap a node's stores so that they share one fault injector."""
     return Stores(
-        chain=StruckStore(stores.chain, "chain.write", striker),
-        promises=StruckPromises(stores.promises, striker),
-        vault=StruckStore(stores.vault, "vault.write", striker),
-        shares=StruckStore(stores.shares, "shares.write", striker),
+        chain=FaultInjectingStore(stores.chain, "chain.write", striker),
+        promises=FaultInjectingVoteLog(stores.promises, striker),
+        vault=FaultInjectingStore(stores.vault, "vault.write", striker),
+        shares=FaultInjectingStore(stores.shares, "shares.write", striker),
     )

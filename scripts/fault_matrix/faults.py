@@ -26,7 +26,7 @@ TAIL_BYTES: Final = 300_000
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class FaultTarget:
     """The target of a fault: the node's folder, and its process if it is running."""
 
     folder: Path
@@ -51,8 +51,8 @@ class Fault:
 
     name: str
     code: str
-    running: Callable[[Place], Mend] | None = None
-    starting: Callable[[Place], Mend] | None = None
+    running: Callable[[FaultTarget], Mend] | None = None
+    starting: Callable[[FaultTarget], Mend] | None = None
     program: str = "none"
     may_go_on: bool = False
     """Whether a running node may also survive the fault."""
@@ -66,10 +66,10 @@ def _nothing() -> None:
     """Do nothing: a new process does not inherit the injected fault."""
 
 
-def _answered(name: str) -> Callable[[Place], Mend]:
+def _answered(name: str) -> Callable[[FaultTarget], Mend]:
     """Return a function that injects the named system call fault into the running process."""
 
-    def bring(place: Place) -> Mend:
+    def bring(place: FaultTarget) -> Mend:
         (place.folder / FAULT_FILE).write_text(name, "utf-8")
         if place.child is not None:
             place.child.mark.send(signal.SIGUSR1)
@@ -90,7 +90,7 @@ def _system(name: str, code: str, *, may_go_on: bool = False, is_short: bool = F
     )
 
 
-def _other_owner(place: Place) -> Mend:
+def _other_owner(place: FaultTarget) -> Mend:
     """Give the data to another user, as a command run as root would. Without root, remove the permissions instead."""
     if os.geteuid() != 0:
         place.data.chmod(0)
@@ -112,7 +112,7 @@ def _other_owner(place: Place) -> Mend:
     return mend
 
 
-def _not_mounted(place: Place) -> Mend:
+def _not_mounted(place: FaultTarget) -> Mend:
     away = place.data.with_name("data.away")
     place.data.rename(away)
     place.data.mkdir()
@@ -124,8 +124,8 @@ def _not_mounted(place: Place) -> Mend:
     return mend
 
 
-def _genesis(change: Callable[[bytes], bytes]) -> Callable[[Place], Mend]:
-    def bring(place: Place) -> Mend:
+def _genesis(change: Callable[[bytes], bytes]) -> Callable[[FaultTarget], Mend]:
+    def bring(place: FaultTarget) -> Mend:
         path = place.folder / "genesis.json"
         own = path.read_bytes()
         path.write_bytes(change(own))
@@ -146,7 +146,7 @@ def _of_another_network(own: bytes) -> bytes:
         return (Path(folder) / "other" / GENESIS_FILE).read_bytes()
 
 
-def _power(place: Place) -> Mend:
+def _power(place: FaultTarget) -> Mend:
     """Kill the process, and leave unwritten space at the end of its logs."""
     if place.child is not None:
         place.child.mark.send(signal.SIGKILL)
@@ -158,7 +158,7 @@ def _power(place: Place) -> Mend:
     return _nothing
 
 
-def _silent_store(place: Place) -> Mend:
+def _silent_store(place: FaultTarget) -> Mend:
     """Point the node at an object store that accepts connections but never responds."""
     silent = socket.create_server(("127.0.0.1", 0))
     path, secret = place.folder / CONFIG_FILE, place.folder / "s3.secret"

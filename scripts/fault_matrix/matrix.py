@@ -20,7 +20,7 @@ from consilium.testkit.cluster import folder as clusters, processes
 from consilium.testkit.cluster.processes import Child
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.fault_matrix import struck_node
-from scripts.fault_matrix.faults import Fault, Mend, Place
+from scripts.fault_matrix.faults import Fault, FaultTarget, Mend
 
 VICTIM: Final = 3
 END_TIMEOUT_S: Final = 60.0
@@ -85,7 +85,7 @@ class Matrix:
             bring = fault.starting
         if bring is None:
             raise ValueError(f"the fault {fault.name} cannot be injected while the node is {when}")
-        mend = await asyncio.to_thread(bring, Place(self._node.path, self._child))
+        mend = await asyncio.to_thread(bring, FaultTarget(self._node.path, self._child))
         if when == "starting":
             self._launch(fault.program)
         if fault.goes_on:

@@ -47,7 +47,7 @@ from consilium.node.membership.genesis import ceremony as founding, terms
 from consilium.node.membership.genesis.ceremony import FoundingCard, NodeEndpoints
 from consilium.runtime import files
 from consilium.runtime.clock import ForwardClock, begin_clock, wall_ms
-from consilium.runtime.net.ports import LOOPBACK, Reservation, held_for_nodes, is_free
+from consilium.runtime.net.ports import LOOPBACK, Reservation, is_free, reserve_node_ports
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import entered
 from consilium.testkit.cluster import processes
@@ -190,7 +190,9 @@ async def start_cluster(
     chosen = [node for node in nodes if only is None or node.index in only]
     starting = [node for node in chosen if node.running() is None]
     await asyncio.to_thread(_settle_ports, nodes, starting)
-    async with entered(lambda: held_for_nodes([one for node in starting for one in _ports(node.config())])):
+    async with entered(
+        lambda: reserve_node_ports([one for node in starting for one in _ports(node.config())])
+    ):
         await _start_all(folder, starting, timeout_s, progress)
     return starting
 
@@ -402,12 +404,12 @@ def _settle_ports(nodes: Sequence[NodeFolder], starting: Sequence[NodeFolder]) -
 
 def _taken_port(node: NodeFolder) -> str:
     """Describe which port is in use and by which process. This scans all processes, so use it only for errors."""
-    from consilium.config.port_owners import taken
+    from consilium.config.port_owners import describe_port_conflict
 
     config = node.config()
     wanted = ((config.p2p, "for nodes"), (config.rpc, "of the RPC"))
     found = [
-        taken(place.port, what)
+        describe_port_conflict(place.port, what)
         for place, what in wanted
         if place.port and not is_free(place.host, place.port)
     ]

@@ -49,7 +49,7 @@ from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
-from consilium.storage.promise import MemoryPromises
+from consilium.storage.promise import MemoryVoteLog
 
 START_MS = 1_700_000_000_000
 BLOCK_MS = 1_000
@@ -301,7 +301,7 @@ class FakeSynchroniser:
 class RecordingVoteLog:
     """An in-memory vote log that appends an entry to `log` for each durable write."""
 
-    def __init__(self, promises: MemoryPromises, log: list[tuple[Any, ...]]) -> None:
+    def __init__(self, promises: MemoryVoteLog, log: list[tuple[Any, ...]]) -> None:
         self._keeper = VoteLogWriter(promises)
         self._log = log
 
@@ -328,7 +328,7 @@ class HostedNode:
         self.clock = clock or FakeClock(START_MS + BLOCK_MS)
         self.executor = harness.executor(kv)
         self.mempool = Mempool(self.key, harness.chain_id, limits or MempoolLimits(), 1, self.executor.weigh)
-        self.promises = MemoryPromises()
+        self.promises = MemoryVoteLog()
         self.outlet = FakeOutlet(frozenset(key.public for key in harness.keys) - {self.key.public})
         self.log = self.outlet.log
         self.commits: list[Commit] = []

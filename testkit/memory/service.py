@@ -86,7 +86,7 @@ def service_of(node: HostedNode, vault: Vault | None = None, custodian: Custodia
     """Build the RPC service of an in-memory node."""
     custody: Any = FakeCustody(vault or Vault(MemoryKV(), envelope_digest, create=True), custodian)
     genesis, store = node.harness.genesis, node.executor.store
-    calls = CallsHere(node)
+    calls = LocalCallRelay(node)
     service = Service(
         genesis=genesis,
         store=store,
@@ -156,7 +156,7 @@ def rooms_of(node: HostedNode, own: bytes | None, **section: Any) -> SignalingSe
     )
 
 
-class CallsHere:
+class LocalCallRelay:
     """A fake relay in which this one node answers the encrypted calls to every institution."""
 
     def __init__(self, node: HostedNode) -> None:

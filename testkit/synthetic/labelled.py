@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from consilium.formats.fhir.builders import coded
 from consilium.testkit.synthetic.layout import LAYOUTS, written
-from consilium.testkit.synthetic.patients import FIRST_VISIT, Numbers
+from consilium.testkit.synthetic.patients import FIRST_VISIT, SeededRandom
 from consilium.testkit.synthetic.terms import (
     DOCUMENTS,
     FAMILY_NAMES,
@@ -45,7 +45,7 @@ class Labelled(NamedTuple):
 
 def generate_labelled(seed: int, *, minor: bool = False) -> Labelled:
     """Generate an adult or a fifteen-year-old with one record of every kind, in an order that the seed selects."""
-    story = _Story(Numbers(f"labelled/{seed}/{minor}"), minor)
+    story = _Story(SeededRandom(f"labelled/{seed}/{minor}"), minor)
     entries = story.entries()
     bundle = {
         "resourceType": "Bundle",
@@ -65,7 +65,7 @@ def generate_labelled(seed: int, *, minor: bool = False) -> Labelled:
 
 
 class _Story:
-    def __init__(self, numbers: Numbers, minor: bool) -> None:
+    def __init__(self, numbers: SeededRandom, minor: bool) -> None:
         self._numbers = numbers
         self._minor = minor
         self._when = FIRST_VISIT + timedelta(days=numbers.below(200))

@@ -55,7 +55,7 @@ def generate_bundle(seed: int, resources: int = RESOURCES_DEFAULT) -> bytes:
     """
     if resources < RESOURCES_MIN:
         raise ValueError(f"a bundle has at least {RESOURCES_MIN} resources, not {resources}")
-    patient = _Patient(Numbers(f"patient/{seed}"))
+    patient = _Patient(SeededRandom(f"patient/{seed}"))
     bundle = {
         "resourceType": "Bundle",
         "type": "transaction",
@@ -74,13 +74,13 @@ def generate_bundle(seed: int, resources: int = RESOURCES_DEFAULT) -> bytes:
 
 def generate_population(seed: int, patients: int, resources: int = RESOURCES_DEFAULT) -> tuple[bytes, ...]:
     """Generate `patients` bundles of different patients, each with 0.5 to 1.5 times `resources` entries."""
-    numbers = Numbers(f"population/{seed}")
+    numbers = SeededRandom(f"population/{seed}")
     first = numbers.below(2**48) // len(LAYOUTS) * len(LAYOUTS)
     sizes = [max(RESOURCES_MIN, resources // 2 + numbers.below(resources + 1)) for _ in range(patients)]
     return tuple(generate_bundle(first + position, size) for position, size in enumerate(sizes))
 
 
-class Numbers:
+class SeededRandom:
     """A reproducible pseudorandom generator, SHA-256(label / counter), whose output must never change."""
 
     def __init__(self, label: str) -> None:
@@ -103,7 +103,7 @@ class Numbers:
 class _Patient:
     """One synthetic patient, as an endless stream of resources."""
 
-    def __init__(self, numbers: Numbers) -> None:
+    def __init__(self, numbers: SeededRandom) -> None:
         self._numbers = numbers
         self._ids = {name: numbers.uuid() for name in ("Patient", "Organization", "Practitioner")}
         self._when = FIRST_VISIT + timedelta(days=numbers.below(300), minutes=numbers.below(400))

@@ -13,7 +13,7 @@ from random import Random
 from consilium.consensus.promise import Votes, decode_votes, no_promise
 from consilium.ledger import codec
 from consilium.storage.kv import MemoryKV, Write
-from consilium.storage.promise import MemoryPromises
+from consilium.storage.promise import MemoryVoteLog
 
 COPIES_MAX = 6
 SYNC_MS = (0, 2)
@@ -49,7 +49,7 @@ class DiskKV(MemoryKV):
         return dict(self._durable)
 
 
-class DiskPromises(MemoryPromises):
+class DiskPromises(MemoryVoteLog):
     """The promise's folder. `effect` is called before each write."""
 
     __slots__ = ("_decoded", "_of", "effect")

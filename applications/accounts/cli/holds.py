@@ -30,7 +30,7 @@ from consilium.applications.accounts.cli.parsers import AmountArgument, Issuer, 
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations import queries
-from consilium.applications.accounts.operations.queries import Pledged
+from consilium.applications.accounts.operations.queries import OpenPledge
 from consilium.client import Committed, Session
 
 app = group()
@@ -147,7 +147,7 @@ async def waive(session: Session, thing: SubjectArgument) -> Answer:
     return Answer(value, f"You waived {one.currency.written(one.units)}")
 
 
-async def _own_pledge(session: Session, thing: bytes) -> Pledged:
+async def _own_pledge(session: Session, thing: bytes) -> OpenPledge:
     """Return the pledge for this subject that is addressed to the caller or one of its programmes.
 
     Raises Refused `accounts.not_pledged`, naming any other receivers.

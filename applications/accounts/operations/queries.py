@@ -55,7 +55,7 @@ class OpenHold:
 
 
 @dataclass(frozen=True, slots=True)
-class Pledged:
+class OpenPledge:
     """An amount that is reserved for a receiver until an attestation is made.
 
     `is_part` is True for a pledge on a voucher and False for an institution's own hold.
@@ -181,15 +181,17 @@ async def hold(session: Session, identifier: bytes) -> OpenHold | None:
     return None if held is None else OpenHold(identifier, known[held.currency], held)
 
 
-async def pledged(session: Session, subject: bytes) -> list[Pledged]:
+async def pledged(session: Session, subject: bytes) -> list[OpenPledge]:
     """Return the active pledges and holds that await an attestation about `subject`."""
     time_ms, found = await session.tip_ms(), []
     for one in await holds(session, subject):
         fact, to = one.held.fact, one.held.to
         if fact is not None and to is not None and time_ms < one.held.until_ms:
-            found.append(Pledged(one.id, one.currency, to, one.held.amount, fact, one.held.until_ms, False))
+            found.append(
+                OpenPledge(one.id, one.currency, to, one.held.amount, fact, one.held.until_ms, False)
+            )
         found += [
-            Pledged(one.id, one.currency, part.to, part.amount, part.fact, part.until_ms, True)
+            OpenPledge(one.id, one.currency, part.to, part.amount, part.fact, part.until_ms, True)
             for part in contract.waiting(one.held, time_ms)
             if part.fact.subject == subject
         ]

@@ -220,7 +220,7 @@ async def _shown(office: ClaimsContext, card: str | None) -> KnownCover:
 # --- claims ---------------------------------------------------------------------------------------------------------
 
 
-class Asked(NamedTuple):
+class ClaimOptions(NamedTuple):
     """The command-line options that describe a claim when no file is given."""
 
     service: str | None
@@ -263,9 +263,9 @@ def _asked(
         str | None,
         option("--authorisation NUMBER", "The number of the prior authorisation for this service."),
     ] = None,
-) -> Asked:
+) -> ClaimOptions:
     use: Use = "urgent" if urgent else "standard" if ask_first else "claim"
-    return Asked(service, units, day, asked, use, number, authorisation)
+    return ClaimOptions(service, units, day, asked, use, number, authorisation)
 
 
 @app.command(
@@ -280,7 +280,7 @@ def _asked(
 async def submit(
     session: Session,
     chosen: Node,
-    options: Annotated[Asked, Made(_asked)],
+    options: Annotated[ClaimOptions, Made(_asked)],
     what: Annotated[
         Path | str | None,
         argument(
@@ -323,7 +323,7 @@ async def submit(
         return batches.answer([await _send(office, bill, handed)], "claims")
 
 
-async def _typed(office: ClaimsContext, known: KnownCover, options: Asked) -> Bill:
+async def _typed(office: ClaimsContext, known: KnownCover, options: ClaimOptions) -> Bill:
     """Build a claim for one service from the options.
 
     Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`.

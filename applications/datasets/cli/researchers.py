@@ -113,7 +113,7 @@ async def check(
         offered = (await queries.offer(session, offer)).offered.offer
     else:
         offered = (await queries.order(session, order)).offer
-    researcher_checks.require_own_file(own, offered.terms, await queries.leaflet(session, offered))
+    researcher_checks.require_own_file(own, offered.terms, await queries.fetch_description(session, offered))
     named, asked = (own.named, own.demands) if own else ({}, ())
     found = researcher_checks.check_visas(read, wanted, named, asked, trusted, session.clock_ms / 1000)
     if order is None:

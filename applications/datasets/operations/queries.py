@@ -76,17 +76,17 @@ async def written(session: Session, currency: bytes | None, units: int) -> str:
     return f"{money.written(units, found.digits)} {found.code}"
 
 
-async def leaflet(session: Session, offer: Offer) -> PublicDescription:
+async def fetch_description(session: Session, offer: Offer) -> PublicDescription:
     """Fetch an offer's public description, which cannot be withdrawn."""
     _, content = await documents.fetch(session.rpc, offer.document)
-    return read_leaflet(content)
+    return parse_description(content)
 
 
 async def _known(session: Session, one: Standing[Offered]) -> ListedOffer:
-    return ListedOffer(one.id, one.thing, await leaflet(session, one.thing.offer))
+    return ListedOffer(one.id, one.thing, await fetch_description(session, one.thing.offer))
 
 
-def read_leaflet(content: bytes) -> PublicDescription:
+def parse_description(content: bytes) -> PublicDescription:
     """Parse a published description leniently, because the publisher's content is untrusted."""
     try:
         found = json.loads(content)

@@ -132,7 +132,7 @@ def test_a_visa_ends_at_a_time(end: object) -> None:
 
 def test_no_word_is_given_without_the_file_that_asks_for_visas() -> None:
     own = documents.offer_of({"codes": ["GRU"], "visas": [{"type": "ControlledAccessGrants"}]})
-    leaflet = queries.read_leaflet(own.document)
+    leaflet = queries.parse_description(own.document)
     researcher_checks.require_own_file(own, own.terms, leaflet)
     for other in (None, documents.offer_of({"codes": ["GRU"]}), documents.offer_of({"codes": ["HMB"]})):
         with pytest.raises(Refused, match="--terms"):

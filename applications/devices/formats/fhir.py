@@ -20,8 +20,8 @@ from consilium.applications.devices.model.measurements import IEEE
 from consilium.applications.devices.model.readings import (
     READINGS_MAX,
     ClockNote,
-    Contents,
     Device,
+    DeviceFileContents,
     DeviceUse,
     Metric,
     Reading,
@@ -36,7 +36,7 @@ GATEWAY: Final = f"{IEEE}|531981"
 """The device type that the PHD guide uses for a gateway (an application hosting device)."""
 
 
-def read_fhir(raw: bytes, zone: tzinfo) -> Contents:
+def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
     """Read all device data from a FHIR file. `zone` is the patient's time zone, used for dates without a time.
 
     Raises:
@@ -58,7 +58,7 @@ def read_fhir(raw: bytes, zone: tzinfo) -> Contents:
                 raise TOO_MANY(f"more than {READINGS_MAX} readings")
             readings.append(reading)
         remarks += one.remarks()
-    return Contents(
+    return DeviceFileContents(
         readings=tuple(readings),
         clocks=tuple(clocks),
         devices=tuple(map(_device, document.of("Device"))),

@@ -28,7 +28,7 @@ from consilium.applications.devices.formats.open_mhealth_schemas import (
 from consilium.applications.devices.model.measurements import OPEN_MHEALTH, measured
 from consilium.applications.devices.model.readings import (
     READINGS_MAX,
-    Contents,
+    DeviceFileContents,
     Names,
     Reading,
     Remark,
@@ -48,7 +48,7 @@ MODALITY: Final = "modality"
 """The field that says whether a value was sensed or self-reported."""
 
 
-def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> Contents:
+def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> DeviceFileContents:
     """Read one data point or body, a JSON list of them, or one per line.
 
     Args:
@@ -68,7 +68,7 @@ def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> Contents:
         found = _Point(point, place, zone, schema)
         readings += found.readings()
         remarks += found.remarks()
-    return Contents(readings=tuple(readings), remarks=tuple(remarks))
+    return DeviceFileContents(readings=tuple(readings), remarks=tuple(remarks))
 
 
 class _Point:

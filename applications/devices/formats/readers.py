@@ -17,7 +17,7 @@ from consilium.applications.devices.errors import BAD_DOCUMENT
 from consilium.applications.devices.formats.fhir import read_fhir
 from consilium.applications.devices.formats.open_mhealth import read_open_mhealth
 from consilium.applications.devices.formats.tables import read_table
-from consilium.applications.devices.model.readings import Contents, Names
+from consilium.applications.devices.model.readings import DeviceFileContents, Names
 from consilium.formats import as_utf8, in_a_line
 
 HEAD_BYTES: Final = 4_096
@@ -30,7 +30,7 @@ _BRACED: Final = re.compile(rb'^[{\[]\s*["{]', re.MULTILINE)
 _RESOURCE: Final = re.compile(rb'"resourceType"\s*:')
 
 
-def read(raw: bytes, zone: tzinfo, *, device: Names = (), schema: str = "") -> Contents:
+def read(raw: bytes, zone: tzinfo, *, device: Names = (), schema: str = "") -> DeviceFileContents:
     """Read all device data from a file in any supported format.
 
     Args:

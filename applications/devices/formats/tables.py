@@ -35,7 +35,13 @@ from consilium.applications.devices.formats.table_rows import Table, table_of
 from consilium.applications.devices.formats.table_times import is_clock, times_in
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import measured
-from consilium.applications.devices.model.readings import WORD_CHARS_MAX, Contents, Names, Reading, Value
+from consilium.applications.devices.model.readings import (
+    WORD_CHARS_MAX,
+    DeviceFileContents,
+    Names,
+    Reading,
+    Value,
+)
 from consilium.applications.devices.model.units import ucum
 
 BEATS_APART_MS: Final = 200
@@ -45,7 +51,7 @@ LOOKED_AT_ROWS: Final = 100
 Cell = tuple[Value, ...]
 
 
-def read_table(raw: bytes, zone: tzinfo, device: Names = ()) -> Contents:
+def read_table(raw: bytes, zone: tzinfo, device: Names = ()) -> DeviceFileContents:
     """Read every row as a reading of `device`. `zone` is the patient's time zone, used for times without one.
 
     Raises:
@@ -73,7 +79,7 @@ def read_table(raw: bytes, zone: tzinfo, device: Names = ()) -> Contents:
         ]
     columns.sort(key=lambda one: one.order)
     cells = [_cells(table, one) for one in columns]
-    return Contents(
+    return DeviceFileContents(
         readings=tuple(
             Reading(
                 device=device,

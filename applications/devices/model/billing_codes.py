@@ -25,23 +25,23 @@ Code = Literal["99445", "99454", "none"]
 
 
 @dataclass(frozen=True, slots=True)
-class Payable:
+class BillablePeriod:
     """The days with readings in a billing period, and the resulting CPT code."""
 
     days: tuple[date, ...]
     code: Code
 
 
-def payable(readings: Iterable[Reading], first: date, zone: tzinfo) -> Payable:
+def payable(readings: Iterable[Reading], first: date, zone: tzinfo) -> BillablePeriod:
     """Return the billable days and CPT code for the 30 days from `first`, in the patient's time zone."""
     moments = (one.moment_ms for one in readings if one.counts)
     return payable_days((day_of(one, zone) for one in moments if one is not None), first)
 
 
-def payable_days(days: Iterable[date], first: date) -> Payable:
+def payable_days(days: Iterable[date], first: date) -> BillablePeriod:
     """Return the billable days and CPT code for the 30 days from `first`, given the days with readings."""
     found = tuple(sorted({day for day in days if first <= day < first + PERIOD}))
     if len(found) >= LONG_DAYS_MIN:
-        return Payable(found, "99454")
+        return BillablePeriod(found, "99454")
     is_short = len(found) >= SHORT_DAYS_MIN and first >= SHORT_SINCE
-    return Payable(found, "99445" if is_short else "none")
+    return BillablePeriod(found, "99445" if is_short else "none")

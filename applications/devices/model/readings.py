@@ -137,7 +137,7 @@ class Remark(codec.Wire, frozen=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class DeviceFileContents:
     """All device data read from a file, in file order."""
 
     readings: tuple[Reading, ...] = ()

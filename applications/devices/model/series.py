@@ -68,7 +68,7 @@ class Series:
 
 
 @dataclass(frozen=True, slots=True)
-class Shares:
+class RangeCounts:
     """The number of readings below, within and above a range."""
 
     below: int
@@ -93,7 +93,7 @@ class Overview:
     or_less: bool
     or_more: bool
     gaps: Sequence[tuple[int, int]]
-    shares: Shares | None
+    shares: RangeCounts | None
     trend: Trend
 
 
@@ -169,12 +169,12 @@ def rounded(number: Decimal) -> Decimal:
     return number.quantize(Decimal("0.1"), ROUND_HALF_UP)
 
 
-def shares(series: Series, low: Decimal | int, high: Decimal | int) -> Shares:
+def shares(series: Series, low: Decimal | int, high: Decimal | int) -> RangeCounts:
     """Count the readings below, within and above an inclusive range."""
     below = sum(one < low for one in series.numbers)
     above = sum(one > high for one in series.numbers)
     within = len(series.numbers) - below - above
-    return Shares(below + len(series.off_low), within, above + len(series.off_high))
+    return RangeCounts(below + len(series.off_low), within, above + len(series.off_high))
 
 
 def interval_ms(series: Series) -> float:

@@ -90,7 +90,7 @@ def new_device(file: sqlite3.Connection, names: Names) -> int:
     return number
 
 
-def typed_alone(file: sqlite3.Connection) -> dict[str, int]:
+def devices_without_data(file: sqlite3.Connection) -> dict[str, int]:
     """Return the devices that were registered by a typed serial number and have never sent data.
 
     The keys are the normalised serial numbers. Ambiguous ones are omitted.
@@ -106,7 +106,7 @@ def recognise(file: sqlite3.Connection, names: Names, typed_before: Callable[[],
     """Return the device that sends under these names, registering it if it is new.
 
     A device that was assigned by typed serial number is matched on its first transmission. `typed_before` returns
-    the result of `typed_alone`.
+    the result of `devices_without_data`.
     """
     known = device_of(file, names)
     if known is not None:
@@ -254,7 +254,7 @@ def revoke(file: sqlite3.Connection, device: int, since_ms: int, now_ms: int) ->
     append(file, Revoked(names_of(file, device), since_ms), now_ms)
 
 
-def refused_place(file: sqlite3.Connection, device: int, place: SequencePosition) -> int:
+def next_rejected_index(file: sqlite3.Connection, device: int, place: SequencePosition) -> int:
     """Return the next negative index for a rejected reading under a number. Accepted readings start at 0."""
     asked = (
         "SELECT MIN(0, COALESCE(MIN(nth), 0)) - 1 FROM readings WHERE device = ? AND run = ? AND number = ?"
@@ -268,7 +268,7 @@ def _take_out(file: sqlite3.Connection, device: int, rows: Sequence[tuple[int, .
     for run, number, nth, moment_ms, person, sensitivity in rows:
         said = """UPDATE readings SET nth = ?, person = NULL, sensitivity = NULL, code = ?
             WHERE device = ? AND run = ? AND number = ? AND nth = ?"""
-        new = refused_place(file, device, SequencePosition(run, number))
+        new = next_rejected_index(file, device, SequencePosition(run, number))
         file.execute(said, (new, BOUND_TO_NOBODY.code, device, run, number, nth))
         changed[Day(person, days.number(moment_ms), sensitivity)] = now_ms
     for run in {row[0] for row in rows}:

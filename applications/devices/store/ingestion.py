@@ -31,10 +31,10 @@ from consilium.applications.devices.store.alerts import ReadingPosition, check_t
 from consilium.applications.devices.store.assignments import (
     append,
     bindings_of,
+    devices_without_data,
+    next_rejected_index,
     person_of,
     recognise,
-    refused_place,
-    typed_alone,
 )
 from consilium.applications.devices.store.days import Day, Days, ReadingFlag, mark_days
 
@@ -110,7 +110,7 @@ class ReadingIngester:
         self._file = file
         self._devices: dict[Names, CachedDevice] = {}
         self._typed: dict[str, int] | None = None
-        """The cached result of `assignments.typed_alone`."""
+        """The cached result of `assignments.devices_without_data`."""
         self._by_id: dict[int, CachedDevice] = {}
         """The cached devices by row id, so that all names of a device share one object."""
         self._people: dict[bytes, int] = {}
@@ -258,7 +258,7 @@ class ReadingIngester:
             nth, *whose = self._file.execute(asked, (device.id, *outcome.place)).fetchone()
         # stored separately from any accepted reading with this number
         elif outcome.verdict is Verdict.REFUSED:
-            nth = refused_place(self._file, device.id, outcome.place)
+            nth = next_rejected_index(self._file, device.id, outcome.place)
             moment_ms = min(
                 moment_ms, reading.arrived_ms or moment_ms
             )  # otherwise a future time would count as rejected today on every day until then
@@ -305,7 +305,7 @@ class ReadingIngester:
 
     def _typed_alone(self) -> dict[str, int]:
         if self._typed is None:
-            found = typed_alone(self._file)
+            found = devices_without_data(self._file)
             self._typed = {serial: one for serial, one in found.items() if one not in self._by_id}
         return self._typed
 

@@ -16,7 +16,7 @@ from consilium.applications.devices.model.alert_rules import ThresholdRule, read
 from consilium.applications.devices.model.billing_codes import payable_days
 from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.pulse import pulse_of
-from consilium.applications.devices.model.readings import Contents, Reading
+from consilium.applications.devices.model.readings import DeviceFileContents, Reading
 from consilium.applications.devices.model.timestamps import QUARTER_MS, written
 from consilium.formats.dates import day_of
 
@@ -86,7 +86,7 @@ def _days(said: Mapping[str, Any]) -> Mapping[str, Any]:
     return {"days": len(found.days), "code": found.code}
 
 
-def _counted(found: Contents) -> dict[str, Any]:
+def _counted(found: DeviceFileContents) -> dict[str, Any]:
     counted = [one for one in found.readings if one.counts]
     known: dict[str, Any] = {
         "readings": len(counted),
@@ -106,7 +106,7 @@ def _counted(found: Contents) -> dict[str, Any]:
     return known
 
 
-def _clocks(found: Contents) -> dict[str, Any]:
+def _clocks(found: DeviceFileContents) -> dict[str, Any]:
     moved = [one.gateway_ms - one.device_ms for one in found.clocks if one.device_ms is not None]
     return {"correct_readings_by_seconds": moved[0] / 1000} if moved else {}
 

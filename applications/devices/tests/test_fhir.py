@@ -12,7 +12,7 @@ import pytest
 
 from consilium.applications.devices.formats.fhir import read_fhir
 from consilium.applications.devices.model import measurements
-from consilium.applications.devices.model.readings import Contents, Reading
+from consilium.applications.devices.model.readings import DeviceFileContents, Reading
 from consilium.ledger.errors import Refused
 
 IEEE = "urn:iso:std:iso:11073:10101"
@@ -50,7 +50,7 @@ def clock(**said: Any) -> dict[str, Any]:
     return observation("67975", **about | {"subject": {"reference": "Device/oximeter"}} | said)
 
 
-def read(*resources: dict[str, Any], zone: str = "UTC") -> Contents:
+def read(*resources: dict[str, Any], zone: str = "UTC") -> DeviceFileContents:
     bundle = {"resourceType": "Bundle", "entry": [{"resource": one} for one in resources]}
     return read_fhir(json.dumps(bundle).encode(), ZoneInfo(zone))
 

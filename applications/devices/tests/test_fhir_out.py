@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from consilium.applications.devices.formats.fhir import read_fhir
 from consilium.applications.devices.formats.fhir_export import write_device, write_observation
 from consilium.applications.devices.model.measurements import IEEE, KINDS
-from consilium.applications.devices.model.readings import Contents, Device, Reading, Value
+from consilium.applications.devices.model.readings import Device, DeviceFileContents, Reading, Value
 from consilium.formats.fhir.strict_json import read_json
 from consilium.ingest.validation.structure import check_resource
 from tests.conftest import test_data as test_data
@@ -28,7 +28,7 @@ READING = Reading(
 )
 
 
-def read_again(raw: bytes) -> Contents:
+def read_again(raw: bytes) -> DeviceFileContents:
     """What was written, if it is valid."""
     findings = check_resource(read_json(raw, 64, 100_000))
     assert (findings.faults, findings.remarks) == ([], [])

@@ -24,7 +24,7 @@ from consilium.applications.devices.model.readings import ClockNote, Reading
 from consilium.applications.devices.store import alerts, minutes
 from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.store.pruning import KEPT_MS, prune
-from consilium.applications.devices.workflows.recording import Recorded, all_of, record_due
+from consilium.applications.devices.workflows.recording import DailyRecordResult, all_of, record_due
 from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session
 from consilium.contracts.api import identity
 from consilium.ledger.api import Refused
@@ -40,7 +40,7 @@ class TickResult(NamedTuple):
 
     anchored: int
     flagged: int
-    recorded: Sequence[Recorded]
+    recorded: Sequence[DailyRecordResult]
 
 
 class Gateway:
@@ -114,7 +114,7 @@ class Gateway:
             flagged = await self.flag()
             now_ms = await self.time_ms()
             anchored = await self.anchor(now_ms // MINUTE_MS + is_last)
-            recorded: Sequence[Recorded] = ()
+            recorded: Sequence[DailyRecordResult] = ()
             if self._recorder is not None:
                 recorded = await record_due(self._recorder, self._book, self._owner, now_ms)
             self._turn += 1

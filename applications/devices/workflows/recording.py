@@ -52,7 +52,7 @@ class Going(codec.Wire, frozen=True):
     transaction: bytes = b""
 
 
-class Recorded(NamedTuple):
+class DailyRecordResult(NamedTuple):
     """The result for one day. `refusal` says why there is no record, or why it did not replace the previous version."""
 
     patient: bytes
@@ -62,7 +62,9 @@ class Recorded(NamedTuple):
     refusal: Refused | None = None
 
 
-async def record_due(session: Session, book: DeviceDatabase, owner: Owner, now_ms: int) -> list[Recorded]:
+async def record_due(
+    session: Session, book: DeviceDatabase, owner: Owner, now_ms: int
+) -> list[DailyRecordResult]:
     """Record all days that are due. Call it under `Book.alone`, with a session that may write for the institution.
 
     Raises Refused if the network is unreachable. Nothing is lost, and the next call resumes.
@@ -98,7 +100,9 @@ async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
     return [one.result() for one in tasks]
 
 
-async def _record(session: Session, book: DeviceDatabase, owner: Owner, day: Day, now_ms: int) -> Recorded:
+async def _record(
+    session: Session, book: DeviceDatabase, owner: Owner, day: Day, now_ms: int
+) -> DailyRecordResult:
     going, patient, version = await book.change(lambda file: _begin(file, day))
     content = await book.ask(lambda file: content_of(file, day))
     zone = Days(owner.zone).zone
@@ -115,11 +119,11 @@ async def _record(session: Session, book: DeviceDatabase, owner: Owner, day: Day
         if outbox.pending is not None or _is_outage(refusal):
             raise
         await book.change(lambda file: _put_off(file, day, now_ms + RETRY_DELAY_MS))
-        return Recorded(patient, content.day, None, version, refusal)
+        return DailyRecordResult(patient, content.day, None, version, refusal)
     return await _complete(session, book, outbox, day, going)
 
 
-async def _resume(session: Session, book: DeviceDatabase, now_ms: int) -> list[Recorded]:
+async def _resume(session: Session, book: DeviceDatabase, now_ms: int) -> list[DailyRecordResult]:
     """Resume the days that an earlier run left pending, and return those whose correction was rejected."""
     found = []
     for day, going in await book.ask(_going):
@@ -133,7 +137,7 @@ async def _resume(session: Session, book: DeviceDatabase, now_ms: int) -> list[R
 
 async def _complete(
     session: Session, book: DeviceDatabase, outbox: Outbox[Going], day: Day, going: Going
-) -> Recorded:
+) -> DailyRecordResult:
     """Replace the previous version with the committed record. The day counts as recorded even if that is rejected."""
     rejection = None
     try:
@@ -145,7 +149,7 @@ async def _complete(
         rejection = refusal
     await outbox.complete()
     _, version, patient = await book.ask(partial(_latest, day=day))
-    return Recorded(patient, date.fromordinal(day.number), going.record, version, rejection)
+    return DailyRecordResult(patient, date.fromordinal(day.number), going.record, version, rejection)
 
 
 def _is_outage(refusal: Refused) -> bool:

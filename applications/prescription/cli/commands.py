@@ -35,10 +35,10 @@ from consilium.applications.prescription.workflows import dispensing, fhir_expor
 from consilium.applications.prescription.workflows.dispensing_point import (
     SlipOption,
     Slips,
-    asked_slip,
     counter,
     desk,
     onlooker,
+    prompt_for_slip,
     with_error_origin,
 )
 from consilium.client import SECRET_MODE, Session, Wallet, free_path, read_given, write_new
@@ -46,7 +46,7 @@ from consilium.ledger.api import Refused
 
 app = group()
 
-SlipArgument = Annotated[str, Made(asked_slip)]
+SlipArgument = Annotated[str, Made(prompt_for_slip)]
 AmountOption = Annotated[
     typed_orders.Amount | None,
     option(
@@ -288,7 +288,9 @@ def _claimable(
     slip: SlipOption = None,
 ) -> str | Permit:
     return (
-        asked_slip(slip) if permit_file is None else permits.read(read_given(permit_file, PERMIT_BYTES_MAX))
+        prompt_for_slip(slip)
+        if permit_file is None
+        else permits.read(read_given(permit_file, PERMIT_BYTES_MAX))
     )
 
 

@@ -105,7 +105,7 @@ SlipOption = Annotated[
 ]
 
 
-def asked_slip(slip: SlipOption = None) -> str:
+def prompt_for_slip(slip: SlipOption = None) -> str:
     """Return the `--slip` value, prompting for it if it is missing."""
     return slip if slip is not None else str(typer.prompt("The slip's code", err=True))
 
@@ -180,7 +180,9 @@ class DispensingPoint:
     async def answer(self, found: SlipStatus, *, whole: bool = False) -> Answer:
         """Save a slip's current state and describe it."""
         seen = await self.seen(found)
-        return Answer(value(self.folder.keep(found.slip, seen, whole=whole), seen), status_text.told(seen))
+        return Answer(
+            value(self.folder.keep(found.slip, seen, whole=whole), seen), status_text.describe_status(seen)
+        )
 
     async def seen(self, found: SlipStatus) -> Seen:
         """Summarise a slip's state for lists."""

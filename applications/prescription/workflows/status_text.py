@@ -174,7 +174,7 @@ def short_status(one: Seen) -> str:
             return given if one.was_given else "not collected"
 
 
-def told(one: Seen) -> str:
+def describe_status(one: Seen) -> str:
     """Describe a prescription's status and the next step."""
     medicine = one.medicine or "The prescription"
     return f"{medicine}: {short_status(one)}. {_next(one)}"

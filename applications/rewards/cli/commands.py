@@ -285,10 +285,10 @@ async def confirm(
 
     Create them in one batch at the end of the day, because the ledger shows which codes were created together.
     """
-    fresh = [codes.new_kept() for _ in range(count)]
+    fresh = [codes.new_attendance_code() for _ in range(count)]
 
     async def perform(keep: Keep) -> Committed:
-        return await client.confirm(session, [codes.read_kept(one).public for one in fresh], keep=keep)
+        return await client.confirm(session, [codes.attendance_key(one).public for one in fresh], keep=keep)
 
     done = await _once(session, chosen, report, ("confirm", count), perform, fresh)
     if print_to is not None:

@@ -190,7 +190,7 @@ def activity_key(text: str) -> SigningKey:
     if named_file(text) is None and not re.match(rf"\W*(?:\S*[#/=])?{codes.KEPT}\b", text, re.IGNORECASE):
         no_file = "; there is no such file" if _FILE.fullmatch(text) else ""
         raise NOTHING_TO_EARN_BY(f"{text[:40]!r}{no_file}")
-    return _typed_or_in_file(text, codes.KEPT, codes.read_kept)
+    return _typed_or_in_file(text, codes.KEPT, codes.attendance_key)
 
 
 def _typed_or_in_file(text: str, word: str, read: Callable[[str], _T]) -> _T:

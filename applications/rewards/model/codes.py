@@ -74,12 +74,12 @@ def read_card(text: str) -> bytes:
     return _read(JOIN, text)
 
 
-def new_kept() -> str:
+def new_attendance_code() -> str:
     """Generate a new attendance code."""
     return _written(KEPT, random(secret_codes.SECRET_BYTES))
 
 
-def read_kept(text: str) -> SigningKey:
+def attendance_key(text: str) -> SigningKey:
     """Derive the signing key of an attendance code. Raises `rewards.bad_code` if the code is invalid."""
     return SigningKey(_KEPT.digest(_read(KEPT, text)))
 

@@ -72,7 +72,7 @@ class Fund:
 
     async def came(self) -> SigningKey:
         """A code that the clinic hands out."""
-        key = codes.read_kept(codes.new_kept())
+        key = codes.attendance_key(codes.new_attendance_code())
         await client.confirm(self.care.south, [key.public])
         return key
 

@@ -65,11 +65,11 @@ async def admitted(here: Fund) -> None:
 
 
 async def came(here: Fund) -> None:
-    await client.confirm(here.care.south, [codes.read_kept(CAME).public])
+    await client.confirm(here.care.south, [codes.attendance_key(CAME).public])
 
 
 async def earned(here: Fund) -> None:
-    await client.earn(here.at_home(), ADA, codes.read_kept(CAME))
+    await client.earn(here.at_home(), ADA, codes.attendance_key(CAME))
 
 
 def test_a_fund_opens_a_programme_and_anybody_reads_its_rules() -> None:
@@ -175,7 +175,7 @@ def test_the_vouchers_stand_first_on_a_narrow_screen() -> None:
         ((ADA.code, ADA.code), "rewards.nothing_to_earn_by", 1),
         ((ADA.code, CAME[:-1]), "rewards.bad_code", 1),
         ((codes.new_member().code, CAME), "rewards.no_member", 1),
-        ((ADA.code, codes.new_kept()), "rewards.not_seen", 1),
+        ((ADA.code, codes.new_attendance_code()), "rewards.not_seen", 1),
     ],
 )
 def test_a_wrong_code_is_refused_by_name(typed: tuple[str, str], code: str, status: int) -> None:
@@ -216,7 +216,7 @@ def test_a_file_is_no_slip_whatever_it_is_called() -> None:
 
 
 def test_other_applications_say_what_else_people_earn_by(monkeypatch: pytest.MonkeyPatch) -> None:
-    key = codes.read_kept(CAME)
+    key = codes.attendance_key(CAME)
     monkeypatch.setattr(hooks, "earning_key", lambda text: key if text == "a visit" else None, raising=False)
     here = node(admitted, came)
     by_visit = here.run(app, "earn", ADA.code, "a visit")

@@ -54,14 +54,14 @@ async def test_somebody_earns_on_their_phone(consilium_cluster: Any, visitor: Vi
     await visitor.look("earnings-card")
     own, card = [await one.inner_text() for one in await page.locator("main .code").all()][::-1]
     await client.admit(clinic, programme, codes.read_card(card))
-    came = codes.new_kept()
-    await client.confirm(clinic, [codes.read_kept(came).public])
+    came = codes.new_attendance_code()
+    await client.confirm(clinic, [codes.attendance_key(came).public])
 
     await page.get_by_role("button", name="I was admitted").click()
     typed = page.get_by_label("The code that you got when you came")
     for wrong, says in (
         (own, "This is not the right type of code"),
-        (codes.new_kept(), "This has not been recorded yet"),
+        (codes.new_attendance_code(), "This has not been recorded yet"),
     ):
         await typed.fill(wrong)
         await page.get_by_role("button", name="Earn a voucher").click()

@@ -19,7 +19,7 @@ SPANS_TOGETHER: Final = 1_000
 """The maximum number of pack ranges in one operation. This is below the contract's limit."""
 
 
-class Places(NamedTuple):
+class PackSelection(NamedTuple):
     """A set of packs by lot id: pack numbers for serialised packs, and quantities for the others."""
 
     numbered: dict[bytes, list[int]]
@@ -34,7 +34,7 @@ class Move(NamedTuple):
 
     kind: str
     of: tuple[Hashable, ...]
-    places: Places
+    places: PackSelection
 
 
 Act: TypeAlias = Move | contract.Make | contract.Recall | contract.Lift | contract.Describe
@@ -60,12 +60,12 @@ ORDER: Final = ("receive", "remove", "sell", "send")
 
 def joined(acts: Iterable[Act]) -> list[Act]:
     """Merge equivalent operations. None of their events may undo another."""
-    moves: dict[tuple[str, tuple[Hashable, ...]], Places] = {}
+    moves: dict[tuple[str, tuple[Hashable, ...]], PackSelection] = {}
     makes: dict[bytes, contract.Make] = {}
     others: list[Act] = []
     for act in acts:
         if isinstance(act, Move):
-            places = moves.setdefault(act[:2], Places({}, {}))
+            places = moves.setdefault(act[:2], PackSelection({}, {}))
             for lot, numbers in act.places.numbered.items():
                 places.numbered.setdefault(lot, []).extend(numbers)
             for lot, count in act.places.counted.items():
@@ -140,7 +140,7 @@ def _goods(act: Move) -> Iterator[list[Goods]]:
         yield part
 
 
-def _each(places: Places) -> Iterator[Goods]:
+def _each(places: PackSelection) -> Iterator[Goods]:
     for lot, numbers in places.numbered.items():
         spans = iter(spans_of(numbers))
         while some := list(islice(spans, SPANS_TOGETHER)):

@@ -76,7 +76,7 @@ def pick(
         if isinstance(item, gs1_keys.Pack) and (item.gtin, item.serial) not in goods.packs:
             one = known(file, item, listed)
             if one.state not in (*states, *also) and tally.is_counted_until_sold(file, one.lot):
-                one = tally.singled_out(file, one, states, alone=alone)
+                one = tally.track_individually(file, one, states, alone=alone)
             goods.packs[item.gtin, item.serial] = one
     for amount in amounts:
         goods.amounts += _pick_amount(file, amount, states)
@@ -109,7 +109,7 @@ def put(
         f"UPDATE packs SET state = ?, inside = named.inside, shipment = ?, at_ms = ? FROM named {_SAME}",
         (state, shipment, at_ms),
     )
-    tally.join_again(file, {one.lot for one in goods.packs.values()})
+    tally.merge_into_quantities(file, {one.lot for one in goods.packs.values()})
     for name in goods.cases:
         outer = inside_of(file, name)
         file.execute(
@@ -124,7 +124,7 @@ def put(
 
 def put_into(file: sqlite3.Connection, goods: Goods, tops: Collection[gs1_keys.Key], case: str) -> None:
     """Put an event's top-level items into a case, or take them out if `case` is empty. They keep their contents."""
-    lay(file, [item for item in tops if isinstance(item, gs1_keys.Pack)], case)
+    set_case(file, [item for item in tops if isinstance(item, gs1_keys.Pack)], case)
     for item in tops:
         if not isinstance(item, gs1_keys.Pack):
             file.execute("UPDATE cases SET inside = ? WHERE name = ?", (case, str(item)))
@@ -134,15 +134,15 @@ def put_into(file: sqlite3.Connection, goods: Goods, tops: Collection[gs1_keys.K
             add(file, one._replace(inside=case))
 
 
-def lay(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack], case: str) -> None:
+def set_case(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack], case: str) -> None:
     """Put packs into a case, or take them out if `case` is empty."""
     _name(file, [(pack.gtin, pack.serial, case) for pack in packs])
     file.execute(f"UPDATE packs SET inside = named.inside FROM named {_SAME}")
     lots = file.execute(f"SELECT DISTINCT lot FROM named CROSS JOIN packs {_SAME}").fetchall()
-    tally.join_again(file, [lot for (lot,) in lots])
+    tally.merge_into_quantities(file, [lot for (lot,) in lots])
 
 
-def those_of(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack]) -> list[Pack]:
+def known_packs(file: sqlite3.Connection, packs: Iterable[gs1_keys.Pack]) -> list[Pack]:
     """Return those of the packs that are in the database."""
     _name(file, [(pack.gtin, pack.serial, NOWHERE) for pack in packs])
     asked = f"SELECT packs.* FROM named CROSS JOIN packs {_SAME}"

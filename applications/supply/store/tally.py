@@ -64,7 +64,7 @@ def is_counted_until_sold(file: sqlite3.Connection, lot: bytes) -> bool:
     return any(one.told == "sales" for one in lots_of(file, "id = ?", lot))
 
 
-def singled_out(file: sqlite3.Connection, pack: Pack, states: Sequence[State], *, alone: bool) -> Pack:
+def track_individually(file: sqlite3.Connection, pack: Pack, states: Sequence[State], *, alone: bool) -> Pack:
     """Start to track a pack by serial number, and subtract it from the stock that is tracked only by quantity.
 
     The pack comes from a quantity of its lot in one of `states`. If `alone` is true, that quantity may be in a case.
@@ -90,7 +90,7 @@ def singled_out(file: sqlite3.Connection, pack: Pack, states: Sequence[State], *
     return pack._replace(state=some.state, inside=some.inside, shipment=some.shipment)
 
 
-def join_again(file: sqlite3.Connection, lots: Iterable[bytes]) -> None:
+def merge_into_quantities(file: sqlite3.Connection, lots: Iterable[bytes]) -> None:
     """Merge the packs in the table `named` back into their `sales` lots' quantities, if they can still be shipped."""
     same = "packs.gtin = named.gtin AND packs.serial = named.serial AND lot = ? AND state IN ('coming', 'held', 'sent')"
     for lot in lots:

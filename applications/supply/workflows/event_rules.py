@@ -51,7 +51,7 @@ from consilium.applications.supply.model.events import (
 )
 from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_MAX
 from consilium.applications.supply.model.serial_lookup import ListedPack, Manufacturer
-from consilium.applications.supply.model.transfers import Act, Move, OutgoingShipment, Places
+from consilium.applications.supply.model.transfers import Act, Move, OutgoingShipment, PackSelection
 from consilium.applications.supply.store import stock, tally, trades
 from consilium.applications.supply.store.database import Lot, Origin, Pack, State, lots_of, pack_of
 from consilium.applications.supply.workflows import lot_transfers
@@ -87,7 +87,7 @@ class ReportedEvent(NamedTuple):
     document: bytes
 
 
-class Emptied(NamedTuple):
+class UnpackedContents(NamedTuple):
     """The former contents of a case that was unpacked completely. Quantities are keyed by ledger lot id."""
 
     packs: list[gs1_keys.Pack]
@@ -125,13 +125,13 @@ class Facts:
     pages: set[tuple[str, int]] = field(default_factory=set)
 
     def firm(self, gtin: str) -> Manufacturer | None:
-        """Return a product's manufacturer. Raises Unknown if it has not been looked up yet."""
+        """Return a product's manufacturer. Raises MissingInformation if it has not been looked up yet."""
         if gtin not in self.firms:
             raise MissingInformation("firms", gtin)
         return self.firms[gtin]
 
     def at(self, gln: str) -> bytes | None:
-        """Return the institution at a location. Raises Unknown if it has not been looked up yet."""
+        """Return the institution at a location. Raises MissingInformation if it has not been looked up yet."""
         if gln not in self.places:
             raise MissingInformation("places", gln)
         return self.places[gln]
@@ -191,7 +191,7 @@ def _as_told(file: sqlite3.Connection, act: Act) -> Act:
     for lot in act.places.numbered:
         if tally.is_counted_until_sold(file, lot):
             counted[lot] = counted.get(lot, 0) + len(numbered.pop(lot))
-    return act._replace(places=Places(numbered, counted))
+    return act._replace(places=PackSelection(numbered, counted))
 
 
 def _is_known(file: sqlite3.Connection, event: Event, document: bytes) -> bool:
@@ -283,7 +283,7 @@ def _make(
 
     acts: list[Act] = []
     for gtin, new in packs.items():
-        for known in stock.those_of(file, new):
+        for known in stock.known_packs(file, new):
             if known.state != "void":
                 raise SERIAL_TAKEN(f"{known.gtin} {known.serial}: {known.state}")
         travel = "gtin = ? AND lot = ? AND told = 'sales' AND origin = 'made' AND until_ms > ?"
@@ -400,7 +400,7 @@ def _unpack(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> EventEf
     if not event.items and not event.amounts and not event.measured:
         packs = [gs1_keys.Pack(*name) for name, one in whole.packs.items() if one.inside == case]
         cases = [name for name in whole.cases if stock.inside_of(file, name) == case]
-        emptied = Emptied(packs, cases, [(one.lot, one.packs) for one in amounts])
+        emptied = UnpackedContents(packs, cases, [(one.lot, one.packs) for one in amounts])
         _note(file, _EMPTIED + event.id, emptied)
     else:
         packs = [one for one in event.items if isinstance(one, gs1_keys.Pack)]
@@ -416,7 +416,7 @@ def _unpack(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> EventEf
                 raise NOT_IN_CASE(f"{name}: {case}")
         amounts = [some for amount in event.amounts for some in _of_case(file, amount, amounts)]
         amounts += counted.values()
-    stock.lay(file, packs, tally.NOWHERE)
+    stock.set_case(file, packs, tally.NOWHERE)
     file.executemany("UPDATE cases SET inside = '' WHERE name = ?", [(name,) for name in cases])
     for some in amounts:
         tally.take(file, some)
@@ -461,7 +461,7 @@ def _refill(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> EventEf
     """Undo an unpacking by putting the items back into the case."""
     told = _told(event)
     if not event.items and not event.amounts:
-        emptied = _noted(file, _EMPTIED + event.id, Emptied)
+        emptied = _noted(file, _EMPTIED + event.id, UnpackedContents)
         if emptied is None:
             raise NOT_TAKEN_BACK("the former contents of the case were not recorded")
         lots = [(lot, count) for name, count in emptied.amounts for lot in lots_of(file, "id = ?", name)]
@@ -785,7 +785,7 @@ def _told(event: Packing | Unpacking) -> dict[str, Any]:
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def places_of(goods: stock.Goods) -> Places:
+def places_of(goods: stock.Goods) -> PackSelection:
     """Convert goods to the ledger's pack numbers and quantities."""
     numbered: dict[bytes, list[int]] = defaultdict(list)
     counted: dict[bytes, int] = defaultdict(int)
@@ -793,10 +793,10 @@ def places_of(goods: stock.Goods) -> Places:
         numbered[pack.lot].append(pack.place)
     for some in goods.amounts:
         counted[some.lot] += some.packs
-    return Places(dict(numbered), dict(counted))
+    return PackSelection(dict(numbered), dict(counted))
 
 
-def _moves(kind: str, places: Places, *of: str) -> list[Act]:
+def _moves(kind: str, places: PackSelection, *of: str) -> list[Act]:
     return [Move(kind, of, places)] if places else []
 
 

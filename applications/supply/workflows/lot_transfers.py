@@ -14,7 +14,7 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
-from consilium.applications.supply.model.transfers import Act, Move, Places, spans_of
+from consilium.applications.supply.model.transfers import Act, Move, PackSelection, spans_of
 from consilium.applications.supply.store import tally
 from consilium.applications.supply.store.database import Lot, lots_of
 
@@ -56,7 +56,7 @@ def convert_to_counted(
     file.execute("UPDATE lots SET made = made + ? WHERE id = ?", (len(moved), into.id))
     acts: list[Act] = [
         contract.Make(into.id, into.made, len(moved), "sales", into.until_ms, prefix, [lot.id]),
-        Move("remove", ("used",), Places({lot.id: moved}, {})),
+        Move("remove", ("used",), PackSelection({lot.id: moved}, {})),
     ]
     return acts, _list_anew(file, lot.id, into.id, places)
 

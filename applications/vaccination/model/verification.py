@@ -120,7 +120,7 @@ def _stood(receipt: bytes, found: _Found, genesis: Genesis, trusted: bytes | Non
         raise NOT_PROVED("the receipt of its state is about something else")
     if proved.value is None:
         raise NOT_PROVED(f"its state receipt is from {proved.time_ms} ms, before it was certified")
-    require_standing(contract.CERTIFICATES.decode(proved.value), found.root)
+    require_current_certificate(contract.CERTIFICATES.decode(proved.value), found.root)
     return proved.time_ms
 
 
@@ -132,7 +132,7 @@ def proves_certification(receipt: bytes, genesis: Genesis, institution: bytes, r
         return False
 
 
-def require_standing(known: contract.Certificate, root: bytes) -> None:
+def require_current_certificate(known: contract.Certificate, root: bytes) -> None:
     """Raise `vaccination.withdrawn` or `vaccination.corrected` unless this exact certificate is current."""
     if known.state == "withdrawn":
         raise contract.WITHDRAWN()

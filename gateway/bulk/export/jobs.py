@@ -25,7 +25,7 @@ import structlog
 from consilium.gateway.bulk.export.copies import ExportableEntry, ExportPolicy
 from consilium.gateway.bulk.export.tables import Format
 from consilium.gateway.bulk.export.writing import Files
-from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, opened
+from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, open_readable_charts
 from consilium.gateway.charts.chart import Charts, OpenChart
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
@@ -209,7 +209,7 @@ class Exports:
 
     async def _write(self, export: Export) -> None:
         order, copies = export.order, ExportPolicy(export.asker, export.begun_ms)
-        async for some in opened(self._charts, export.asker, order.patients):
+        async for some in open_readable_charts(self._charts, export.asker, order.patients):
             for chart in some:  # Register the charts before any await, so that no revocation is missed.
                 _note_others(export, chart)
             for chart in some:

@@ -52,7 +52,7 @@ class Ndjson:
 
     def add(self, copy: ExportableEntry, patient: bytes) -> int:
         """Append a resource as one line."""
-        return self._file.write(served(copy) + b"\n")
+        return self._file.write(exported_json(copy) + b"\n")
 
     def close(self) -> None:
         """Close the file."""
@@ -83,7 +83,7 @@ class Parquet:
 
     def add(self, copy: ExportableEntry, patient: bytes) -> int:
         """Buffer a resource as one row."""
-        body = served(copy)
+        body = exported_json(copy)
         self._rows.append({**_columns(copy, patient), "resource": body.decode()})
         self._bytes += len(body)
         if len(self._rows) >= ROWS_MAX or self._bytes >= ROWS_BYTES_MAX:
@@ -131,7 +131,7 @@ def format_of(name: str | None) -> Format:
     return found
 
 
-def served(copy: ExportableEntry) -> bytes:
+def exported_json(copy: ExportableEntry) -> bytes:
     """Return a resource's JSON with its deletion deadline added to `meta`."""
     body = bytes(raw(copy.entry))
     if copy.delete_by_ms is None:

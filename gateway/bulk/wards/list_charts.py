@@ -20,7 +20,7 @@ BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum size of a response. Larger results need a bulk export."""
 
 
-async def opened(
+async def open_readable_charts(
     charts: Charts, asker: FhirRequester, patients: Sequence[bytes]
 ) -> AsyncIterator[list[OpenChart]]:
     """Yield the charts that the requester may read, in batches and in list order.
@@ -38,7 +38,7 @@ async def entries_of(
     """Return the entries of these charts that `takes` accepts. Raises Refused `gateway.too_costly`."""
     found: list[Entry] = []
     size = 0
-    async for some in opened(charts, asker, patients):
+    async for some in open_readable_charts(charts, asker, patients):
         taken = [one for chart in some for one in chart if takes(one)]
         found += taken
         size += sum(len(one.body or one.original) for one in taken)

@@ -20,7 +20,7 @@ from joserfc.jwk import KeySet
 
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart.clients import Clients
-from consilium.gateway.smart.error_descriptions import plain
+from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.keysets import Fetcher, key_set
 from consilium.gateway.smart.launches import ENDPOINT as LAUNCH
 from consilium.gateway.smart.logins import require_plain
@@ -122,7 +122,9 @@ class Applications:
                 return key_set(client.jwks, client.id)
             return await self._fetcher.keys(client.jwks_url, kid)
         except Refused as refusal:
-            raise InvalidClientError(f"The application's keys: {plain(refusal.words)}") from None
+            raise InvalidClientError(
+                f"The application's keys: {sanitise_description(refusal.words)}"
+            ) from None
 
 
 def _who(data: Mapping[str, str]) -> tuple[str, str | None]:

@@ -85,7 +85,7 @@ def smart_configuration(issuer: str) -> dict[str, Any]:
     }
 
 
-def served(issuer: str) -> DeclaredCapabilities:
+def security_section(issuer: str) -> DeclaredCapabilities:
     """Return the CapabilityStatement's security section, in which older applications look for the OAuth URLs."""
     addresses = {"authorize": "authorize", "token": "token", "introspect": "introspect", "revoke": "revoke"}
     return DeclaredCapabilities(

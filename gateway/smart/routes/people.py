@@ -16,7 +16,7 @@ from authlib.oauth2 import OAuth2Error
 
 from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart import demo, pages
-from consilium.gateway.smart.error_descriptions import plain, sentence_of
+from consilium.gateway.smart.error_descriptions import sanitise_description, sentence_of
 from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, PatientPrompt
 from consilium.gateway.smart.oauth import Answer
 from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response
@@ -88,7 +88,7 @@ class _Browsers:
         except OAuth2Error as error:
             return to_http_response(self._server.handle_error_response(None, error))
         except Refused as refusal:
-            told = {"error": "invalid_request", "error_description": plain(refusal.words)}
+            told = {"error": "invalid_request", "error_description": sanitise_description(refusal.words)}
             return private_json_response(told, 400)
         return private_json_response({})
 

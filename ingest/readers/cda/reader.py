@@ -11,15 +11,15 @@ from typing import Any, Final
 import msgspec
 
 from consilium.ingest.readers.cda.conversion import converted
-from consilium.ingest.readers.cda.scan import Scanned, scan
+from consilium.ingest.readers.cda.scan import CdaScanResult, scan
 from consilium.ingest.readers.content import Content
 from consilium.ingest.readers.converted import (
     Json,
     labelled,
-    named,
     names,
     references,
     resource,
+    resource_urn,
     valid_resources,
 )
 from consilium.ingest.readers.original import ORIGINAL_BYTES_MAX, original_document
@@ -69,14 +69,15 @@ class ClinicalDocuments:
         )
 
 
-def _made(text: bytes, base: uuid.UUID, found: Scanned, remarks: list[Problem]) -> list[Resource]:
+def _made(text: bytes, base: uuid.UUID, found: CdaScanResult, remarks: list[Problem]) -> list[Resource]:
     """Convert a document to valid R4 resources, with ids derived from its hash."""
     entries, unread = converted(text)
     if unread:
         told = f"{unread} of its entries cannot be converted and are kept only in the original"
         remarks.append(Problem("bundle.bad_message", "ClinicalDocument", told))
     renamed = {
-        full_url.rpartition(":")[2]: named(base, number)[9:] for number, (full_url, _) in enumerate(entries)
+        full_url.rpartition(":")[2]: resource_urn(base, number)[9:]
+        for number, (full_url, _) in enumerate(entries)
     }
     values = {
         f"urn:uuid:{renamed[full_url.rpartition(':')[2]]}": _with_labels(_renamed(value, renamed), found)
@@ -103,7 +104,7 @@ def _renamed(value: Json, renamed: Mapping[str, str]) -> Json:
     return found
 
 
-def _with_labels(value: Json, found: Scanned) -> Json:
+def _with_labels(value: Json, found: CdaScanResult) -> Json:
     if value["resourceType"] == "Patient":
         return value  # The Patient stays unlabelled, because every chart needs it.
     value = labelled(value, found.confidentiality)

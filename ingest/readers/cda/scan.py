@@ -29,7 +29,7 @@ _CODE: Final = re.compile(r"[A-Z]{2,12}")
 
 
 @dataclass(slots=True)
-class Scanned:
+class CdaScanResult:
     """A document's privacy labels and number of patients."""
 
     confidentiality: str = ""
@@ -39,7 +39,7 @@ class Scanned:
     patients: int = 0
 
 
-def scan(text: bytes) -> Scanned:
+def scan(text: bytes) -> CdaScanResult:
     """Scan a UTF-8 document. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
     scanner = _Scanner()
     parse(parser_for(scanner.begin, scanner.end), text)
@@ -48,7 +48,7 @@ def scan(text: bytes) -> Scanned:
 
 class _Scanner:
     def __init__(self) -> None:
-        self.found = Scanned()
+        self.found = CdaScanResult()
         self._count = 0
         self._open: list[bool] = []
         """For each open element, whether it is a DS4P label."""

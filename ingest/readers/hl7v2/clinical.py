@@ -136,7 +136,7 @@ def report(obr: Segment, results: Sequence[str], zone: str) -> Json | None:
     )
 
 
-def taken(obr: Segment, zone: str) -> str | None:
+def collection_time(obr: Segment, zone: str) -> str | None:
     """Return the observation or specimen collection time (OBR-7)."""
     return moment(obr.text(7), zone)
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from consilium.ingest.readers.converted import Json, labelled, named, resource
+from consilium.ingest.readers.converted import Json, labelled, resource, resource_urn
 from consilium.ingest.readers.hl7v2 import charsets, clinical, identity
 from consilium.ingest.readers.hl7v2.fields import Segment, parsed, zone_of
 from consilium.ingest.readers.hl7v2.framing import Message
@@ -185,7 +185,7 @@ class ResourceBuilder:
         results: Sequence[tuple[Segment, list[Segment]]],
         zone: str,
     ) -> Iterator[Resource]:
-        taken = None if order is None else clinical.taken(order, zone)
+        taken = None if order is None else clinical.collection_time(order, zone)
         is_of_visit = order is None and common is None and self._message.kind == "ADT"
         topic = (
             ("measured", *self._stay)
@@ -211,4 +211,4 @@ class ResourceBuilder:
 
     def _by_place(self, value: Json, about: ResourceKey) -> tuple[Json, str]:
         self._count += 1
-        return value, named(self._base, self._place, self._count)
+        return value, resource_urn(self._base, self._place, self._count)

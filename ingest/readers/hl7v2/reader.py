@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import IO, Final
 
 from consilium.ingest.readers.content import Content
-from consilium.ingest.readers.converted import Json, named, references, resource, valid_resources
+from consilium.ingest.readers.converted import Json, references, resource, resource_urn, valid_resources
 from consilium.ingest.readers.hl7v2 import patients
 from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS
@@ -127,7 +127,7 @@ def _made(
         )
         raise Refused("bundle.person_differs", told)
     patient, is_new = (
-        (named(survey.base, "patient of", number), patients.patient(pid, numbers))
+        (resource_urn(survey.base, "patient of", number), patients.patient(pid, numbers))
         if key is None
         else _patient(key, survey, met)
     )
@@ -148,7 +148,7 @@ def _patient(key: Key, survey: Survey, met: dict[Key, str]) -> tuple[str, Json |
     """Return the patient's reference in this document, and the Patient resource on its first occurrence."""
     if key in met:
         return met[key], None
-    met[key] = named(survey.base, "patient", len(met))
+    met[key] = resource_urn(survey.base, "patient", len(met))
     return met[key], survey.patients[key]
 
 

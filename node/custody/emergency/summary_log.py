@@ -75,7 +75,7 @@ class SummaryLog:
             if self.count < reported.count:
                 self._offset, self._hashes = reported.count, []
             previous = self._hashes[-1] if self._hashes else reported.last
-            placed = signed_chain.placed(entry, self._institution, self.count + 1, previous)
+            placed = signed_chain.with_log_position(entry, self._institution, self.count + 1, previous)
             logged = Logged(placed, *signed_chain.signed(placed, key))
             files.write_atomically(self._path(placed.sequence), codec.encode(logged), files.SECRET_MODE)
             self._hashes.append(placed.hash)
@@ -98,7 +98,7 @@ class SummaryLog:
         previous = FIRST if first == 1 else self.entry(first).entry.previous
         for sequence in range(first, first + len(numbers)):
             logged = self.entry(sequence)
-            flaw = signed_chain.flaw(logged, self._institution, sequence, previous)
+            flaw = signed_chain.entry_problem(logged, self._institution, sequence, previous)
             if not flaw and logged.entry.version != summaries.OPENING_VERSION:
                 flaw = signed_chain.newer(codec.encode(logged), sequence, summaries.OPENING_VERSION)
                 flaw = flaw or f"entry {sequence} is of another version"

@@ -61,7 +61,7 @@ class OwnReadingLog:
             if self.count < committed.lines:
                 self.count, self._last = committed.lines, committed.last
             numbered = msgspec.structs.replace(entry, number=self._count_of(entry.patient) + 1)
-            line = signed_chain.placed(numbered, self._institution, self.count + 1, self._last)
+            line = signed_chain.with_log_position(numbered, self._institution, self.count + 1, self._last)
             logged = LoggedReading(line, *signed_chain.signed(line, key))
             rows = [
                 (schema.reading_key(line.sequence), codec.encode(logged)),
@@ -149,7 +149,7 @@ class OwnReadingLog:
             yield logged
 
     def _require(self, logged: LoggedReading, sequence: int, previous: bytes) -> None:
-        flaw = signed_chain.flaw(logged, self._institution, sequence, previous)
+        flaw = signed_chain.entry_problem(logged, self._institution, sequence, previous)
         if not flaw and logged.entry.version != READING_VERSION:
             flaw = signed_chain.newer(codec.encode(logged), sequence, READING_VERSION)
             flaw = flaw or f"entry {sequence} is of another version"

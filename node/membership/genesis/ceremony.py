@@ -248,7 +248,7 @@ def add_peers(config: Config, added: Sequence[Peer]) -> None:
     """Write addresses into a node's peers file, in place of those that it has for the same keys. Raises Refused
     `config.*`."""
     own = files.load_node_key(config.key_path).public
-    with files.alone(config.peers_path.parent):
+    with files.exclusive_folder_lock(config.peers_path.parent):
         earlier = read_peers(config.peers_path) if config.peers_path.exists() else []
         peers = {peer.key: peer for peer in earlier} | {peer.key: peer for peer in added}
         write_peers(config.peers_path, [peer for key, peer in peers.items() if key != own])

@@ -19,7 +19,7 @@ from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.invitations.invitation import Invitation, read_invitation
 from consilium.node.membership.invitations.joining_node import KEPT_FILE, arrival_of, hand_in
 from consilium.node.membership.invitations.progress import describe_progress
-from consilium.runtime.files import FileVersion, mark
+from consilium.runtime.files import FileVersion, change_marker
 
 ASK_EVERY_S: Final = 10.0
 LATER: Final = ("invitation.no_answer", "invitation.unknown")
@@ -59,7 +59,7 @@ class AdmissionPoller:
         """Submit the card using the folder's invitation, if there is one."""
         kept = self._folder / KEPT_FILE
         try:
-            found = await asyncio.to_thread(mark, kept)
+            found = await asyncio.to_thread(change_marker, kept)
         except FileNotFoundError:
             self._is_open = False  # A rerun of the join command has already seen the outcome.
             return

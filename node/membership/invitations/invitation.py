@@ -77,7 +77,7 @@ class Invitation(msgspec.Struct, frozen=True):
         return genesis_from_json(msgspec.json.encode(self.genesis))
 
 
-def sealed(invitation: Invitation) -> Invitation:
+def with_checksum(invitation: Invitation) -> Invitation:
     """Return the invitation with its checksum filled in."""
     return msgspec.structs.replace(invitation, check=Hex32(_check(invitation)))
 

@@ -160,7 +160,7 @@ class InvitationStore:
     def _alone(self) -> Iterator[None]:
         if not self.folder.is_dir():
             raise Refused("invitation.unknown")
-        with files.alone(self.folder):
+        with files.exclusive_folder_lock(self.folder):
             yield
 
     def _path(self, key: bytes) -> Path:

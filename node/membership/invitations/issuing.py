@@ -22,7 +22,7 @@ from consilium.node.membership.invitations.invitation import (
     Invitation,
     NodeRole,
     genesis_value,
-    sealed,
+    with_checksum,
 )
 from consilium.node.membership.invitations.invitee_store import InvitationStore, Visitor
 from consilium.runtime import files
@@ -53,7 +53,7 @@ def issue(
     ceremony.check_address(address)
     host = Peer(Hex32(own), address, config.node.name)
     seed = secrets.token_bytes(SEED_BYTES)
-    made = sealed(
+    made = with_checksum(
         Invitation(
             format=FORMAT,
             network=genesis.network,
@@ -96,7 +96,7 @@ async def proposals_of(config: Config) -> dict[str, str]:
     return {str(one["name"]): str(one.get("proposal", "")) for one in invited}
 
 
-async def taken_up(config: Config, name: str) -> bool:
+async def is_invitation_loaded(config: Config, name: str) -> bool:
     """Return whether the running node has loaded a new invitation. Until then, the invitation cannot be used."""
     return name in await LOCAL_WAIT.poll(lambda: proposals_of(config), lambda known: name in known)
 

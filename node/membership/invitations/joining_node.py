@@ -87,7 +87,7 @@ def prepare(
 
 
 @contextmanager
-def as_before_if_refused(folder: Path) -> Iterator[None]:
+def restore_on_failure(folder: Path) -> Iterator[None]:
     """Restore an existing node's files if joining fails, so that a wrong folder or invitation changes nothing."""
     files_of_it = [folder / name for name in (CARD_FILE, CONFIG_FILE, KEPT_FILE)]
     if not files_of_it[0].exists():

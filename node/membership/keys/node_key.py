@@ -32,8 +32,8 @@ from consilium.node.consensus.executor import Executor
 from consilium.node.stores.disk import PROMISE_FOLDER, read_genesis
 from consilium.node.stores.promises import VoteLogWriter, promise_owner
 from consilium.runtime.files import (
-    alone,
     create_node_key,
+    exclusive_folder_lock,
     load_node_key,
     read_bounded,
     sync_folder,
@@ -149,7 +149,7 @@ class KeyWatch:
         """Update the peers file with other validators' rotated keys, for the next start and for other readers."""
         path, state = self._config.peers_path, self._executor.store.state
         voting = self._executor.context.validators
-        with contextlib.suppress(OSError, Refused), alone(path.parent):
+        with contextlib.suppress(OSError, Refused), exclusive_folder_lock(path.parent):
             peers = read_peers(path)
             newest = [(one, newest_key(state, one.key)) for one in peers]
             known = [replace(one, key=Hex32(key)) if key in voting else one for one, key in newest]

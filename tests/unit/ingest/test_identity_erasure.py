@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from consilium.client.wallet import Cost
-from consilium.ingest.identity_erasure import Destroyed, destroy_mapping
+from consilium.ingest.identity_erasure import IdentityErasureResult, destroy_mapping
 from consilium.ingest.intake import FolderAccounts
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
 from consilium.ingest.validation.bundle import PatientKey
@@ -38,13 +38,15 @@ def test_nothing_tells_whose_it_was(tmp_path: Path, kept: dict[PatientKey, bytes
     assert ADA.encode() in everything(tmp_path)
     (wallet,) = tmp_path.glob(f"{kept[ADA].hex()}-*.wallet")
     done = destroy_mapping(tmp_path, kept[ADA], tmp_path)
-    assert done == Destroyed(person=True, imports=1, wallet=wallet)
+    assert done == IdentityErasureResult(person=True, imports=1, wallet=wallet)
     left = everything(tmp_path)
     assert ADA.encode() not in left
     assert kept[ADA] not in left
     assert BOB.encode() in left
     assert IntakeJournal(tmp_path / JOURNAL_FILE).person(kept[BOB]) == BOB
-    assert destroy_mapping(tmp_path, kept[ADA], tmp_path) == Destroyed(person=False, imports=0, wallet=None)
+    assert destroy_mapping(tmp_path, kept[ADA], tmp_path) == IdentityErasureResult(
+        person=False, imports=0, wallet=None
+    )
 
 
 def test_a_wallet_of_another_folder_stays(tmp_path: Path, kept: dict[PatientKey, bytes]) -> None:
@@ -63,5 +65,7 @@ def test_what_cannot_be_removed_is_still_known(tmp_path: Path, kept: dict[Patien
 
 
 def test_where_nothing_was_imported_nothing_is_made(tmp_path: Path) -> None:
-    assert destroy_mapping(tmp_path, bytes(16), tmp_path) == Destroyed(person=False, imports=0, wallet=None)
+    assert destroy_mapping(tmp_path, bytes(16), tmp_path) == IdentityErasureResult(
+        person=False, imports=0, wallet=None
+    )
     assert list(tmp_path.iterdir()) == []

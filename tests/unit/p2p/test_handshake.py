@@ -10,7 +10,7 @@ import pytest
 from consilium.ledger.errors import PeerFault
 from consilium.p2p import handshake
 from consilium.p2p.frame import Lane
-from consilium.p2p.handshake import Hello, Verdict, Welcome, judge, read_hello, read_welcome
+from consilium.p2p.handshake import Hello, Verdict, Welcome, evaluate_hello, read_hello, read_welcome
 from consilium.p2p.policy import PROTOCOL_VERSION
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden" / "p2p" / "handshake.json").read_text())
@@ -50,4 +50,4 @@ def test_golden_welcome(case: dict[str, str]) -> None:
     ],
 )
 def test_a_hello_is_judged(greeting: Hello, verdict: Verdict) -> None:
-    assert judge(greeting, CHAIN) is verdict
+    assert evaluate_hello(greeting, CHAIN) is verdict

@@ -31,7 +31,7 @@ from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import LaneMetrics, MeshMetrics
 from scripts.benchmark import load, probe
 from scripts.benchmark.ceiling import Ceiling
-from scripts.benchmark.load import Answered, Client, Tally
+from scripts.benchmark.load import Client, CompletedCall, Tally
 from scripts.benchmark.report import flat, given, shown
 from scripts.benchmark.rounds import Window, at, by_cpu, failover, figures, median, summary
 from scripts.benchmark.workload import VALIDITY_MARGIN_MS, Institution, Request, Signer
@@ -123,10 +123,10 @@ def window(**given: Any) -> Window:
     """Ten seconds; node 1 dies in them, and each of the others has 1 s of CPU for 1,000 transactions."""
     tally = Tally(
         [
-            Answered(99.0, 99.5, 500, 0),
-            Answered(100.0, 100.1, 600, 0),
-            Answered(104.0, 104.3, 400, 10),
-            Answered(109.9, 110.2, 9, 0),
+            CompletedCall(99.0, 99.5, 500, 0),
+            CompletedCall(100.0, 100.1, 600, 0),
+            CompletedCall(104.0, 104.3, 400, 10),
+            CompletedCall(109.9, 110.2, 9, 0),
         ]
     )
     begun = glance(100.0, {0: 5.0, 1: 7.0, 2: 6.0}, metrics_of(synced_s=0.2), 1.0)

@@ -9,7 +9,7 @@ import pytest
 
 from scripts import _bench
 from scripts.benchmark import overload, peers, probe, rounds, steady
-from scripts.benchmark.load import Answered, Tally
+from scripts.benchmark.load import CompletedCall, Tally
 
 DRIVER = f"""#!{sys.executable}
 import json, os, sys
@@ -97,7 +97,7 @@ async def test_overload_offers_a_multiple_of_the_peak_of_its_own_round(monkeypat
 def test_a_window_counts_only_what_took_effect() -> None:
     begun = probe.ClusterSample(10.0, {0: 1.0, 1: 2.0}, {}, {}, {}, 0.0)
     ended = probe.ClusterSample(12.0, {0: 1.1, 1: 2.3}, {}, {0: 2**20, 1: 2**21}, {}, 0.0)
-    tally = Tally([Answered(10.0, 10.5, 110, 0), Answered(11.0, 11.001, 0, 16)], failed=10)
+    tally = Tally([CompletedCall(10.0, 10.5, 110, 0), CompletedCall(11.0, 11.001, 0, 16)], failed=10)
     assert steady.figures(begun, ended, tally, 1_000) == {
         "keys": 1_300,
         "committed_tps": 50,

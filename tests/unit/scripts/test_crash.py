@@ -26,11 +26,18 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.promise import MemoryPromises
+from consilium.storage.promise import MemoryVoteLog
 from scripts.crash_matrix import damage, system_faults
 from scripts.crash_matrix.matrix import DAMAGE_CODES, FAULT_CODES, stopped_with
 from scripts.crash_matrix.report import Report
-from scripts.crash_matrix.strike import LATE_TEXT, STRIKE_FILE, Strike, Striker, StruckPromises, StruckStore
+from scripts.crash_matrix.strike import (
+    LATE_TEXT,
+    STRIKE_FILE,
+    FaultInjectingStore,
+    FaultInjectingVoteLog,
+    FaultInjector,
+    Strike,
+)
 from scripts.crash_matrix.wiretap import HEIGHTS_KEPT, Ballots
 
 PROJECT = Path(__file__).resolve().parents[3]
@@ -106,9 +113,9 @@ def test_old_heights_are_forgotten() -> None:
 def test_a_striker_counts_from_the_arming(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     killed: list[int] = []
     monkeypatch.setattr(os, "kill", lambda pid, number: killed.append(number))
-    striker = Striker(tmp_path)
-    store = StruckStore(MemoryKV(), "chain.write", striker)
-    promises = StruckPromises(MemoryPromises(), striker)
+    striker = FaultInjector(tmp_path)
+    store = FaultInjectingStore(MemoryKV(), "chain.write", striker)
+    promises = FaultInjectingVoteLog(MemoryVoteLog(), striker)
     store.write([(b"a", b"")], sync=True)
     (tmp_path / STRIKE_FILE).write_bytes(msgspec.json.encode(Strike("chain.write", 2, "kill-after")))
     striker.arm()
@@ -125,9 +132,12 @@ def test_a_striker_counts_from_the_arming(tmp_path: Path, monkeypatch: pytest.Mo
 def test_a_store_that_works_after_it_failed_is_told_of_and_another_is_not(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    striker = Striker(tmp_path)
+    striker = FaultInjector(tmp_path)
     inner = MemoryKV()
-    chain, vault = StruckStore(inner, "chain.write", striker), StruckStore(MemoryKV(), "vault.write", striker)
+    chain, vault = (
+        FaultInjectingStore(inner, "chain.write", striker),
+        FaultInjectingStore(MemoryKV(), "vault.write", striker),
+    )
     inner.fail_next_write = True
     with pytest.raises(InvariantBroken):
         chain.write([], sync=True)

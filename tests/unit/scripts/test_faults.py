@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from consilium.cli.error_catalogue import load_all
-from scripts.fault_matrix.faults import FAULTS, Fault, Place
+from scripts.fault_matrix.faults import FAULTS, Fault, FaultTarget
 from scripts.fault_matrix.matrix import COSTLY
 from scripts.fault_matrix.struck_node import FAULTS as PLAYED
 
@@ -43,5 +43,5 @@ def test_what_is_brought_about_is_put_right(fault: Fault, tmp_path: Path) -> Non
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(raw)
     assert fault.starting is not None
-    fault.starting(Place(tmp_path))()
+    fault.starting(FaultTarget(tmp_path))()
     assert contents(tmp_path) == FILES

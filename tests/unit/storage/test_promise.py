@@ -18,7 +18,7 @@ from consilium.storage.promise import (
     PROPOSAL_SLOTS,
     RING_SLOTS,
     SLOT_BYTES,
-    MemoryPromises,
+    MemoryVoteLog,
     Promises,
     PromiseStore,
     SavedVotes,
@@ -93,7 +93,7 @@ def test_the_file_equals_the_memory(
     tmp_path_factory: pytest.TempPathFactory, taken: list[tuple[str, int, int]]
 ) -> None:
     store = PromiseStore(tmp_path_factory.mktemp("p") / "promise", OWNER, create=True)
-    twin = MemoryPromises()
+    twin = MemoryVoteLog()
     both: list[Promises] = [twin, store]
     for count, (act, first, second) in enumerate(taken):
         if act == "keep":
@@ -134,7 +134,7 @@ def test_votes_never_name_what_is_not_kept(store: PromiseStore) -> None:
     with pytest.raises(InvariantBroken):
         store.save(b"votes", [name_of(1)])
     with pytest.raises(InvariantBroken):
-        MemoryPromises().save(b"votes", [name_of(1)])
+        MemoryVoteLog().save(b"votes", [name_of(1)])
     for number in (1, 2, 3):
         store.keep(name_of(number), b"x")
     with pytest.raises(InvariantBroken):

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from consilium.cli.demo import canaries
-from consilium.cli.demo.canaries import STEM, Sighting, find, needles_of, plant
+from consilium.cli.demo.canaries import STEM, CanaryMatch, find, needles_of, plant
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.testkit.synthetic.patients import generate_bundle
@@ -19,7 +19,7 @@ from consilium.testkit.synthetic.patients import generate_bundle
 NOISE = b"\x00\xffnoise"
 
 
-def sightings(tmp_path: Path, content: bytes, texts: tuple[str, ...] = ()) -> list[Sighting]:
+def sightings(tmp_path: Path, content: bytes, texts: tuple[str, ...] = ()) -> list[CanaryMatch]:
     (tmp_path / "deep").mkdir(exist_ok=True)
     (tmp_path / "deep" / "file").write_bytes(content)
     return list(find([tmp_path], needles_of(texts)))

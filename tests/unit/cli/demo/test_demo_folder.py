@@ -39,9 +39,9 @@ def test_its_own_folder_goes(tmp_path: Path) -> None:
 
 
 def test_two_at_once(tmp_path: Path) -> None:
-    with demo_folder.alone(tmp_path / "demo"):
-        assert code_of(demo_folder.alone(tmp_path / "demo").__enter__) == "demo.busy"
-    with demo_folder.alone(tmp_path / "demo"):
+    with demo_folder.lock_demo_folder(tmp_path / "demo"):
+        assert code_of(demo_folder.lock_demo_folder(tmp_path / "demo").__enter__) == "demo.busy"
+    with demo_folder.lock_demo_folder(tmp_path / "demo"):
         pass
     assert list(tmp_path.iterdir()) == []
 
@@ -49,7 +49,7 @@ def test_two_at_once(tmp_path: Path) -> None:
 def test_where_nothing_can_be_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "file").write_text("")
     for folder in (tmp_path / "file" / "demo", tmp_path / "missing" / "demo"):
-        assert code_of(demo_folder.alone(folder).__enter__) == "demo.unwritable"
+        assert code_of(demo_folder.lock_demo_folder(folder).__enter__) == "demo.unwritable"
     monkeypatch.setattr(
         "os.access", lambda path, mode: False
     )  # a test may run as root, who may write everywhere

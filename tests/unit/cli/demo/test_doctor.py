@@ -14,7 +14,7 @@ from consilium.cli.demo import doctor
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import load_config
 from consilium.runtime.net.listener import LOOPBACK, addresses_of, listen
-from consilium.runtime.net.ports import SHARES_RESERVED, is_here
+from consilium.runtime.net.ports import SHARES_RESERVED, is_local_host
 from consilium.testkit.cluster import processes
 
 pytestmark = [
@@ -38,7 +38,7 @@ def can_be_taken(port: int) -> list[bool]:
     """By a stranger, at each address that the endpoint listens on."""
     found = []
     for family, address in addresses_of(LOOPBACK):
-        if is_here(address):
+        if is_local_host(address):
             with socket.socket(family) as stranger:
                 try:
                     stranger.bind((address, port))
@@ -88,7 +88,7 @@ def test_an_endpoint_that_never_listens_is_not_waited_for(node: Any, monkeypatch
 def test_it_keeps_its_port_unless_another_has_it(
     node: Any, monkeypatch: pytest.MonkeyPatch, address: str
 ) -> None:
-    if not is_here(address):
+    if not is_local_host(address):
         pytest.skip(f"this machine has no {address}")
     starts(monkeypatch, alive=False)
     doctor.open_endpoint(node)

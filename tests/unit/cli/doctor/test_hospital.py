@@ -9,7 +9,7 @@ import pytest
 
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.state_store import SyncStateStore
-from consilium.gateway.connector.status import Status
+from consilium.gateway.connector.status import StatusWriter
 from consilium.gateway.connector.submission import SubmissionStats
 from consilium.gateway.connector.wiring import folder_of
 from consilium.ledger.errors import Refused
@@ -38,7 +38,7 @@ def test_the_server_is_waited_for(sick: Any) -> None:
     folder = folder_for(sick.config.data_dir)
     with folder_lock(folder):
         known = SyncStateStore(folder)
-        status = Status(known, URL, SubmissionStats())
+        status = StatusWriter(known, URL, SubmissionStats())
         status.waits(Refused("following.busy", "status 429"), 60.0)
         (finding,) = sick.findings()
         assert finding.code == "following.busy"

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from consilium.cli.doctor.machine import Machine, files_max, sync_ms
-from consilium.node.stores.space import Space, look
+from consilium.node.stores.space import Space, check_disk_space
 from consilium.runtime.net.ports import LOOPBACK
 
 pytestmark = pytest.mark.integration
@@ -56,7 +56,7 @@ def test_a_disk_without_room(sick: Any) -> None:
 def test_a_disk_without_room_for_a_merge(sick: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     three_gib = SimpleNamespace(f_bavail=3 * 1024, f_frsize=1024**2, f_flag=0, f_files=0)
     monkeypatch.setattr(os, "statvfs", lambda folder: three_gib)
-    sick.reads(space=look)
+    sick.reads(space=check_disk_space)
     assert [one.code for one in sick.findings()] == ["store.full"]
 
 

@@ -21,7 +21,7 @@ from consilium.gateway.connector import submission
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.status import statuses
 from consilium.gateway.connector.sync_loop import SyncLoop
-from consilium.gateway.connector.wiring import opened
+from consilium.gateway.connector.wiring import open_connector
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue import pipeline, wiring as receiving
 from consilium.ingest.queue.pipeline import background_recording
@@ -83,9 +83,11 @@ async def following(folder: Path) -> AsyncIterator[tuple[MemoryNetwork, Hospital
     config.data_dir.mkdir(exist_ok=True)
     async with empty_network() as care, running(Hospital()) as hospital:
         opted_out = OptOutCheck(care.north, IntakeJournal(folder / JOURNAL_FILE), [])
-        async with receiving.opened(config, care.north, ()) as inbox, background_recording(inbox):
+        async with receiving.open_pipeline(config, care.north, ()) as inbox, background_recording(inbox):
             source = Source(url=hospital.base)
-            async with opened(source, inbox, config.data_dir, bytes(32), opted_out, is_once=True) as rounds:
+            async with open_connector(
+                source, inbox, config.data_dir, bytes(32), opted_out, is_once=True
+            ) as rounds:
                 yield care, hospital, rounds
 
 

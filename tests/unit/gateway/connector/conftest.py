@@ -15,7 +15,7 @@ import pytest_asyncio
 from consilium.gateway.connector import http_client
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.sync_loop import SyncLoop
-from consilium.gateway.connector.wiring import opened
+from consilium.gateway.connector.wiring import open_connector
 from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch, Standing
 from consilium.ledger.errors import Refused
 from tests.hospital_server import Hospital, running
@@ -108,7 +108,7 @@ def follow(hospital: Hospital, road: KeepingRoad, tmp_path: Path, monkeypatch: p
         async def opted_out(patient: Any) -> bool:
             return patient["id"] in on_ledger
 
-        async with opened(
+        async with open_connector(
             source, road, tmp_path, SECRET, opted_out, is_once=True, is_confirmed=is_confirmed
         ) as rounds:
             async with asyncio.timeout(20):

@@ -24,7 +24,7 @@ from consilium.contracts.kernel.classes import (
 )
 from consilium.contracts.kernel.conditions import Conditions
 from consilium.gateway.consent.fhir_import import Draft, Known
-from consilium.ingest.classification.classifier import Sourced, classify
+from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.payloads import header_of
 from consilium.ingest.validation.bundle import Entry
 
@@ -113,7 +113,7 @@ def permitted(draft: Draft, records: Mapping[str, dict[str, Any]]) -> dict[str, 
         PATIENT, list(draft.provisions), digest if hidden else None, None, False, PATIENT, 0, None, 0, None
     )
     answers: dict[str, dict[str, list[str]]] = {}
-    classified = classify([Sourced(None, resource) for resource in records.values()])
+    classified = classify([SourcedResource(None, resource) for resource in records.values()])
     for reader, parties in READERS.items():
         facts = Facts(PATIENT, parties[0], True, parties=(*parties, EVERYBODY), consents=((bytes(16), held),))
         for purpose in PURPOSES:

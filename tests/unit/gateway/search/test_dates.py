@@ -11,7 +11,7 @@ NOW = dates.span("2024-06-01")[0]
 
 
 def meets(element, wanted, data_type="dateTime"):
-    return any(dates.wanted(wanted, NOW).holds(one) for one in dates.read(element, data_type))
+    return any(dates.parse_date_predicate(wanted, NOW).holds(one) for one in dates.read(element, data_type))
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,7 @@ def test_a_date_means_all_that_it_leaves_open(written, within):
 )
 def test_what_is_no_date_is_refused(text):
     with pytest.raises(Refused) as refused:
-        dates.wanted(text, NOW)
+        dates.parse_date_predicate(text, NOW)
     assert refused.value.code == "search.bad_value"
 
 

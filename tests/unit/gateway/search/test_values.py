@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consilium.gateway.search import quantities, references, texts, tokens
-from consilium.gateway.search.predicates import plain, split
+from consilium.gateway.search.predicates import remove_escapes, split
 from consilium.ledger.errors import Refused
 
 BASE = "https://hospital.example/fhir"
@@ -30,13 +30,13 @@ def any_holds(wanted, values):
     ],
 )
 def test_a_token_names_system_and_code_or_one_of_them(text, is_meant):
-    assert any_holds(tokens.wanted(text), tokens.read(GLUCOSE, "CodeableConcept")) is is_meant
+    assert any_holds(tokens.parse_token_predicate(text), tokens.read(GLUCOSE, "CodeableConcept")) is is_meant
 
 
 @pytest.mark.parametrize("text", ["|", "a|b|c"])
 def test_what_is_no_token_is_refused(text):
     with pytest.raises(Refused, match=r"search\.bad_value"):
-        tokens.wanted(text)
+        tokens.parse_token_predicate(text)
 
 
 @pytest.mark.parametrize(
@@ -52,13 +52,13 @@ def test_what_is_no_token_is_refused(text):
 )
 def test_a_reference_is_the_same_however_it_is_written(text, is_meant):
     known = references.read({"reference": "Patient/1"}, "Reference")
-    assert any_holds(references.wanted(text, BASE), known) is is_meant
+    assert any_holds(references.parse_reference_predicate(text, BASE), known) is is_meant
 
 
 def test_a_reference_to_elsewhere_keeps_its_address():
     known = list(references.read({"reference": "http://other.example/Patient/1"}, "Reference"))
-    assert any_holds(references.wanted("http://other.example/Patient/1", BASE), known)
-    assert not any_holds(references.wanted("Patient/1", BASE), known)
+    assert any_holds(references.parse_reference_predicate("http://other.example/Patient/1", BASE), known)
+    assert not any_holds(references.parse_reference_predicate("Patient/1", BASE), known)
 
 
 def test_only_references_to_a_parameters_targets_count():
@@ -110,23 +110,26 @@ def test_a_name_is_found_by_each_of_its_parts():
 )
 def test_a_quantity_is_as_exact_as_it_was_written(text, is_meant):
     measured = {"value": 5.42, "unit": "mmol", "system": "http://unitsofmeasure.org", "code": "mmol/L"}
-    assert any_holds(quantities.wanted(text), quantities.read(measured, "Quantity")) is is_meant
+    assert (
+        any_holds(quantities.parse_quantity_predicate(text), quantities.read(measured, "Quantity"))
+        is is_meant
+    )
 
 
 def test_below_a_limit_may_be_anything_below():
     measured = {"value": 5, "comparator": "<"}
-    assert any_holds(quantities.wanted("lt1"), quantities.read(measured, "Quantity"))
-    assert not any_holds(quantities.wanted("gt5"), quantities.read(measured, "Quantity"))
-    assert not any_holds(quantities.wanted("5"), quantities.read(measured, "Quantity"))
+    assert any_holds(quantities.parse_quantity_predicate("lt1"), quantities.read(measured, "Quantity"))
+    assert not any_holds(quantities.parse_quantity_predicate("gt5"), quantities.read(measured, "Quantity"))
+    assert not any_holds(quantities.parse_quantity_predicate("5"), quantities.read(measured, "Quantity"))
 
 
 @pytest.mark.parametrize("text", ["", "ge", "five", "1e9999", "NaN", "Infinity", "5|mg", "1" * 50, "5|a|b|c"])
 def test_what_is_no_quantity_is_refused(text):
     with pytest.raises(Refused, match=r"search\.bad_value"):
-        quantities.wanted(text)
+        quantities.parse_quantity_predicate(text)
 
 
 def test_a_backslash_keeps_a_separator_in_its_value():
     assert split(r"a\,b,c", ",") == [r"a\,b", "c"]
-    assert plain(r"a\,b\|c\\") == r"a,b|c" + "\\"
+    assert remove_escapes(r"a\,b\|c\\") == r"a,b|c" + "\\"
     assert split("", ",") == [""]

@@ -24,7 +24,7 @@ from joserfc.jwk import ECKey, RSAKey
 from consilium.config.simulated_clock import reach
 from consilium.gateway.bulk import wiring
 from consilium.gateway.smart.clients import Client, Clients
-from consilium.gateway.smart.wiring import SIGNING_FILE, Smart, opened
+from consilium.gateway.smart.wiring import SIGNING_FILE, Smart, open_smart_server
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import create_secret
@@ -209,7 +209,7 @@ class Hospital:
 
     def again(self) -> Any:
         """The endpoint a second time, as after a restart."""
-        return opened(
+        return open_smart_server(
             settings(self.provider),
             self.care.north,
             wiring.Hospital(self.folder),
@@ -275,7 +275,7 @@ async def hospital(folder: Path, **changed: Any) -> AsyncIterator[Hospital]:
         url = f"http://127.0.0.1:{bound.getsockname()[1]}"
         named: list[tuple[bytes, str]] = []
         smart = await enter(
-            opened(
+            open_smart_server(
                 settings(provider, **changed),
                 care.north,
                 wiring.Hospital(folder, known=Imported(), systems=[MRN]),

@@ -57,7 +57,7 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
     path.write_text("")
     config = load_config(path, {})
     config.data_dir.mkdir()
-    async with empty_network() as care, wiring.opened(config, care.north, ()) as road:
+    async with empty_network() as care, wiring.open_pipeline(config, care.north, ()) as road:
         await care.admit_petra()
         patient = care.petra.identity
         charts = FakeCharts([chart_of(patient=patient)])

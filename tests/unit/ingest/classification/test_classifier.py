@@ -21,7 +21,7 @@ from consilium.ingest.classification.classifier import (
     RULES,
     Author,
     Classified,
-    Sourced,
+    SourcedResource,
     classify,
     count_rules,
 )
@@ -36,7 +36,7 @@ V3 = "http://terminology.hl7.org/CodeSystem/v3-"
 
 
 def one(resource: dict, **arguments) -> Classified:
-    (found,) = classify([Sourced(None, resource)], **arguments)
+    (found,) = classify([SourcedResource(None, resource)], **arguments)
     return found
 
 
@@ -156,9 +156,15 @@ def test_the_authors_part_2_credential() -> None:
 
 def test_links_reach_over_several_steps_and_to_earlier_records() -> None:
     resources = [
-        Sourced("urn:uuid:3", {"resourceType": "DiagnosticReport", "result": [{"reference": "urn:uuid:2"}]}),
-        Sourced("urn:uuid:2", {"resourceType": "Observation", "partOf": [{"reference": "Procedure/1"}]}),
-        Sourced("urn:uuid:1", {**labelled(("ActCode", "PSY")), "resourceType": "Procedure", "id": "1"}),
+        SourcedResource(
+            "urn:uuid:3", {"resourceType": "DiagnosticReport", "result": [{"reference": "urn:uuid:2"}]}
+        ),
+        SourcedResource(
+            "urn:uuid:2", {"resourceType": "Observation", "partOf": [{"reference": "Procedure/1"}]}
+        ),
+        SourcedResource(
+            "urn:uuid:1", {**labelled(("ActCode", "PSY")), "resourceType": "Procedure", "id": "1"}
+        ),
     ]
     assert [found.names for found in classify(resources)] == [("psychiatry",)] * 3
     again = classify(resources[:2], known={"Procedure/1": (GENERAL, SUBSTANCE_USE)})
@@ -169,7 +175,9 @@ def test_who_is_named_makes_nothing_sensitive() -> None:
     patient = {"resourceType": "Patient", "id": "p", "meta": labelled(("ActCode", "HIV"))["meta"]}
     pulse = {"resourceType": "Observation", "subject": {"reference": "Patient/p"}}
     focus = {"resourceType": "Observation", "focus": [{"reference": "Patient/p"}]}
-    found = classify([Sourced(None, patient), Sourced(None, pulse), Sourced(None, focus)])
+    found = classify(
+        [SourcedResource(None, patient), SourcedResource(None, pulse), SourcedResource(None, focus)]
+    )
     assert [f.names for f in found] == [("hiv",), ("general",), ("general",)]
 
 
@@ -178,7 +186,9 @@ def test_a_cycle_of_links_ends() -> None:
         {"resourceType": "Observation", "id": i, "hasMember": [{"reference": f"Observation/{o}"}]}
         for i, o in (("1", "2"), ("2", "1"))
     )
-    assert [f.names for f in classify([Sourced(None, one_), Sourced(None, two)])] == [("general",)] * 2
+    assert [f.names for f in classify([SourcedResource(None, one_), SourcedResource(None, two)])] == [
+        ("general",)
+    ] * 2
 
 
 def test_an_institution_extends_the_table_and_takes_nothing_away() -> None:
@@ -255,7 +265,7 @@ def test_an_allergy_is_general_whatever_its_substance(code: dict) -> None:
         "encounter": {"reference": "Encounter/1"},
         "note": [{"text": "told in psychotherapy"}],
     }
-    assert classify([Sourced(None, visit), Sourced(None, allergy)])[1].names == ("general",)
+    assert classify([SourcedResource(None, visit), SourcedResource(None, allergy)])[1].names == ("general",)
     assert one({**allergy, **labelled(("ActCode", "PSY")), "resourceType": "AllergyIntolerance"}).names == (
         "psychiatry",
     )
@@ -302,7 +312,7 @@ def test_what_tells_of_a_result_or_plans_for_it_has_its_class() -> None:
         {"resourceType": "Communication", "about": [there]},
         {"resourceType": "CarePlan", "activity": [{"reference": there}]},
     ]
-    found = classify([Sourced(None, each) for each in (result, *telling)])
+    found = classify([SourcedResource(None, each) for each in (result, *telling)])
     assert all("hiv" in each.names for each in found)
 
 
@@ -324,7 +334,7 @@ def test_what_was_recorded_at_a_visit_tells_nothing_of_it_but_notes_reports_and_
         {"resourceType": "Claim", "item": [{"encounter": [there]}]},
         named("MedicationRequest", "Insulin", "medicationCodeableConcept", reasonReference=[there]),
     ]
-    found = classify([Sourced(None, each) for each in (visit, *ordinary, *telling)])
+    found = classify([SourcedResource(None, each) for each in (visit, *ordinary, *telling)])
     assert [each.names for each in found[1 : len(ordinary) + 1]] == [("general",)] * len(ordinary)
     assert [each.names for each in found[len(ordinary) + 1 :]] == [("psychiatry",)] * len(telling)
 
@@ -344,13 +354,16 @@ def test_words_close_a_document_and_never_open_one() -> None:
     assert one(letter("Blood pressure 120/80", cleared)).names == ("general",)
     young = {"resourceType": "Patient", "birthDate": "2008-05-01"}
     told = letter("Depression") | {"date": "2024-05-01T10:00:00Z"}
-    found = classify([Sourced(None, young), Sourced(None, told)])[1]
+    found = classify([SourcedResource(None, young), SourcedResource(None, told)])[1]
     assert found.names == ("psychiatry", "adolescent-confidential", "restricted")
     assert one(letter("HIV positive since 2019", cleared)).names == ("hiv",)
     # What a word alone says of a visit opens no note of it either.
     visit = {"resourceType": "Encounter", "id": "1", "reasonCode": [{"text": "Schizophrenia"}]}
     note = letter("Blood pressure 120/80") | {"context": {"encounter": [{"reference": "Encounter/1"}]}}
-    assert classify([Sourced(None, visit), Sourced(None, note)])[1].names == ("psychiatry", "restricted")
+    assert classify([SourcedResource(None, visit), SourcedResource(None, note)])[1].names == (
+        "psychiatry",
+        "restricted",
+    )
 
 
 @pytest.mark.parametrize(
@@ -391,7 +404,7 @@ def test_a_narrative_that_a_program_wrote_is_said_elsewhere() -> None:
 
 def test_the_four_dangerous_records_and_the_allergy(test_data: Path) -> None:
     raw = json.loads((test_data / "fhir-cases" / "sensitive-as-general.json").read_bytes())
-    found = classify([Sourced(entry["fullUrl"], entry["resource"]) for entry in raw["entry"]])
+    found = classify([SourcedResource(entry["fullUrl"], entry["resource"]) for entry in raw["entry"]])
     assert [each.names for each in found] == [
         ("general",),
         ("hiv",),
@@ -410,7 +423,8 @@ def test_a_visit_for_depression_hides_no_ordinary_record(test_data: Path) -> Non
     kinds: Counter[str] = Counter()
     for path in sorted((test_data / "synthea").glob("*.json")):
         resources = [
-            Sourced(entry["fullUrl"], entry["resource"]) for entry in json.loads(path.read_bytes())["entry"]
+            SourcedResource(entry["fullUrl"], entry["resource"])
+            for entry in json.loads(path.read_bytes())["entry"]
         ]
         visits = Counter(each.resource.get("encounter", {}).get("reference") for each in resources)
         busiest = next(name for name, _ in visits.most_common() if name)
@@ -455,7 +469,9 @@ def test_references_lead_to_the_same_record_however_they_are_written() -> None:
         {"identifier": {"system": "https://lab.example", "value": "A7"}},
     ]
     results = [named("Observation", "Result", basedOn=[reference]) for reference in references]
-    found = classify([Sourced("urn:uuid:7", order), *(Sourced(None, each) for each in results)])
+    found = classify(
+        [SourcedResource("urn:uuid:7", order), *(SourcedResource(None, each) for each in results)]
+    )
     assert [each.names for each in found] == [("hiv",)] * (len(references) + 1)
 
 
@@ -487,6 +503,6 @@ def test_classes_reach_whoever_refers_to_them_over_any_number_of_steps(
         label, others = graph[number]
         return own[label].union(*(reached(other, seen | {number}) for other in others))
 
-    found = classify([Sourced(None, resource) for resource in resources])
+    found = classify([SourcedResource(None, resource) for resource in resources])
     for number, each in enumerate(found):
         assert set(each.names) == (reached(number) or {"general"})

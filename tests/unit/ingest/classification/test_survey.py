@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from consilium.ingest.classification.classifier import Sourced, classify
+from consilium.ingest.classification.classifier import SourcedResource, classify
 from consilium.ingest.classification.survey import Coded, Survey
 from consilium.ingest.classification.table import extended_table, network_table
 
@@ -35,7 +35,7 @@ RESOURCES = [
 
 def test_classes_rules_and_what_nobody_knows_are_counted() -> None:
     survey = Survey()
-    survey.add(RESOURCES, classify([Sourced(None, one) for one in RESOURCES]), network_table())
+    survey.add(RESOURCES, classify([SourcedResource(None, one) for one in RESOURCES]), network_table())
     assert survey.records == len(RESOURCES)
     assert survey.classes == {"hiv": 2, "general": 5}
     assert survey.rules["hiv"] == {"code": 1, "word": 1}
@@ -46,7 +46,7 @@ def test_classes_rules_and_what_nobody_knows_are_counted() -> None:
 def test_what_the_institution_lists_is_known() -> None:
     own = extended_table(f'{{"version": 1, "codes": {{"{LOCAL}": {{"genetics": ["X1"]}}}}}}'.encode())
     survey = Survey()
-    survey.add(RESOURCES, classify([Sourced(None, one) for one in RESOURCES], own), own)
+    survey.add(RESOURCES, classify([SourcedResource(None, one) for one in RESOURCES], own), own)
     assert survey.classes["genetics"] == 1
     assert not survey.systems
     assert set(survey.codes) == {Coded(SNOMED, "2", False)}

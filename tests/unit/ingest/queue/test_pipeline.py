@@ -109,7 +109,7 @@ async def opened(tmp_path: Path) -> AsyncIterator[Opened]:
             )
             config.data_dir.mkdir(exist_ok=True)
             async with AsyncExitStack() as stack:
-                road = await stack.enter_async_context(wiring.opened(config, care.north, ()))
+                road = await stack.enter_async_context(wiring.open_pipeline(config, care.north, ()))
                 if records:
                     await stack.enter_async_context(background_recording(road))
                 yield Hospital(care, tmp_path, road)

@@ -33,7 +33,7 @@ from consilium.node.custody.receipt_custodian import (
     ReceiptCustodian,
     SessionSpeaker,
     SessionSubmitter,
-    Trusted,
+    TrustedHeader,
 )
 from consilium.node.custody.release_reporter import ReleaseReporter
 from consilium.node.stores.receipts import ReceiptBuilder
@@ -97,7 +97,9 @@ class Witness(Node):
 class Remote:
     """The institution's own service, which its custodian answers by: what a reader asks."""
 
-    def __init__(self, care: MemoryNetwork, nodes: Sequence[Any], trusted: Trusted | None = None) -> None:
+    def __init__(
+        self, care: MemoryNetwork, nodes: Sequence[Any], trusted: TrustedHeader | None = None
+    ) -> None:
         self.care = care
         who = care.harness.wallets[KEPT_BY].identity
         self.custodian = ReceiptCustodian(care.harness.genesis, nodes, who, self._build, trusted)
@@ -257,8 +259,8 @@ async def test_a_header_that_it_trusts_is_what_all_must_rest_on(
 ) -> None:
     asked, _ = await permitted(care)
     header = care.node.executor.store.header(care.node.executor.store.tip.height - 2)
-    assert await code_of(Remote(care, nodes, Trusted(header.height, header.hash)), asked) == "ok"
-    other = Trusted(header.height, bytes(32))
+    assert await code_of(Remote(care, nodes, TrustedHeader(header.height, header.hash)), asked) == "ok"
+    other = TrustedHeader(header.height, bytes(32))
     assert await code_of(Remote(care, nodes, other), asked) == "custodian.too_few_nodes"
 
 

@@ -23,7 +23,7 @@ from consilium.node.stores.promises import (
     promise_owner,
     recall,
 )
-from consilium.storage.promise import MemoryPromises
+from consilium.storage.promise import MemoryVoteLog
 from consilium.testkit.memory.chain import ChainHarness
 
 
@@ -40,7 +40,7 @@ def prepared(four: ChainHarness, block: Block, view: int) -> PreparedCertificate
 
 
 def kept_and_recalled(four: ChainHarness, promise: Promise, held: dict[bytes, VerifiedBatch]) -> None:
-    store = MemoryPromises()
+    store = MemoryVoteLog()
     VoteLogWriter(store).keep(promise, held.get)
     again, batches = recall(store, four.chain_id)
     assert again == promise
@@ -50,7 +50,7 @@ def kept_and_recalled(four: ChainHarness, promise: Promise, held: dict[bytes, Ve
 
 
 def test_nothing_promised_is_nothing_recalled(four: ChainHarness) -> None:
-    assert recall(MemoryPromises(), four.chain_id) == (None, [])
+    assert recall(MemoryVoteLog(), four.chain_id) == (None, [])
 
 
 def test_what_is_kept_comes_back(four: ChainHarness) -> None:
@@ -76,7 +76,7 @@ def test_two_proposals_may_share_a_batch(four: ChainHarness) -> None:
 
 def test_a_proposal_is_written_once_and_goes_with_its_height(four: ChainHarness) -> None:
     block, held = proposal(four, 1)
-    store = MemoryPromises()
+    store = MemoryVoteLog()
     keeper = VoteLogWriter(store)
     promise = promise_prepare(no_promise(1), 0, block)
     keeper.keep(promise, held.get)
@@ -89,7 +89,7 @@ def test_a_proposal_is_written_once_and_goes_with_its_height(four: ChainHarness)
 
 def test_a_proposal_without_its_batches_is_never_promised(four: ChainHarness) -> None:
     block, held = proposal(four, 1, 1)
-    store = MemoryPromises()
+    store = MemoryVoteLog()
     held.pop(block.batches[1])
     with pytest.raises(InvariantBroken):
         VoteLogWriter(store).keep(promise_prepare(no_promise(1), 0, block), held.get)
@@ -99,7 +99,7 @@ def test_a_proposal_without_its_batches_is_never_promised(four: ChainHarness) ->
 @pytest.mark.parametrize("harm", ["votes", "proposal", "fewer", "others", "forged", "name"])
 def test_what_is_not_what_was_kept_refuses_the_start(four: ChainHarness, harm: str) -> None:
     block, held = proposal(four, 1, 1)
-    store = MemoryPromises()
+    store = MemoryVoteLog()
     VoteLogWriter(store).keep(promise_prepare(no_promise(1), 0, block), held.get)
     name, raw = next(iter(store.kept.items()))
     kept = codec.decode(raw, promises._KeptProposal, 1 << 20)

@@ -33,13 +33,13 @@ def test_what_is_said(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, changes: dict[str, Any], said: str
 ) -> None:
     disk(monkeypatch, **changes)
-    found = space.look([tmp_path, tmp_path])
+    found = space.check_disk_space([tmp_path, tmp_path])
     assert (said in found.warning, bool(found.warning)) == (True, bool(said))
     assert found.warning.count(str(tmp_path)) <= 1  # one disk is told of once
 
 
 def test_a_folder_that_cannot_be_looked_at_is_one_to_warn_of(tmp_path: Path) -> None:
-    assert str(tmp_path / "gone") in space.look([tmp_path, tmp_path / "gone"]).warning
+    assert str(tmp_path / "gone") in space.check_disk_space([tmp_path, tmp_path / "gone"]).warning
 
 
 @pytest.mark.parametrize(("buffer_mib", "low_gib"), [(0, 2), (256, 5), (1024, 14)])
@@ -47,10 +47,10 @@ def test_the_warning_leaves_room_for_a_merge(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, buffer_mib: int, low_gib: int
 ) -> None:
     (tmp_path / "chain").mkdir()
-    chain = space.Merging(tmp_path / "chain", buffer_mib * space.MIB)
+    chain = space.CompactionSettings(tmp_path / "chain", buffer_mib * space.MIB)
     for free, is_warned in ((low_gib * GIB, False), (low_gib * GIB - 1, True)):
         disk(monkeypatch, f_bavail=free, f_frsize=1)
-        assert bool(space.look([tmp_path], chain).warning) == is_warned
+        assert bool(space.check_disk_space([tmp_path], chain).warning) == is_warned
 
 
 def test_a_disk_without_the_chain_needs_no_room_for_it(
@@ -58,4 +58,4 @@ def test_a_disk_without_the_chain_needs_no_room_for_it(
 ) -> None:
     disk(monkeypatch, f_bavail=3 * GIB, f_frsize=1)
     elsewhere: Any = SimpleNamespace(stat=lambda: SimpleNamespace(st_dev=tmp_path.stat().st_dev + 1))
-    assert not space.look([tmp_path], space.Merging(elsewhere, GIB)).warning
+    assert not space.check_disk_space([tmp_path], space.CompactionSettings(elsewhere, GIB)).warning

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from consilium.runtime.net.ports import LOOPBACK, SHARES_RESERVED, Reservation, held_for_nodes, is_free
+from consilium.runtime.net.ports import LOOPBACK, SHARES_RESERVED, Reservation, is_free, reserve_node_ports
 
 pytestmark = pytest.mark.integration
 
@@ -51,7 +51,7 @@ def test_releasing_twice_is_no_error() -> None:
 def test_ports_of_the_founding_are_held_again_while_nodes_start() -> None:
     with Reservation(1) as reserved:
         place = LOOPBACK, reserved.ports[0]
-    with socket.create_server((LOOPBACK, 0)) as other, held_for_nodes([other.getsockname(), place]):
+    with socket.create_server((LOOPBACK, 0)) as other, reserve_node_ports([other.getsockname(), place]):
         with socket.socket() as stranger, pytest.raises(OSError, match="in use"):
             stranger.bind(place)
         socket.create_server(place).close()

@@ -9,7 +9,12 @@ import pytest
 
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
-from consilium.node.membership.invitations.invitation import Invitation, read_invitation, sealed, to_json
+from consilium.node.membership.invitations.invitation import (
+    Invitation,
+    read_invitation,
+    to_json,
+    with_checksum,
+)
 
 
 def refused(tmp_path: Path, raw: bytes) -> str:
@@ -50,7 +55,7 @@ def test_another_file_of_ours_is_called_by_its_name(tmp_path: Path, host: Config
 def test_the_wrong_program_and_the_wrong_time_are_called_so(tmp_path: Path, invitation: Invitation) -> None:
     later = to_json(invitation).replace(b"consilium-invitation/1", b"consilium-invitation/2")
     assert refused(tmp_path, later) == "codec.newer_version"
-    unknown = sealed(msgspec.structs.replace(invitation, rules={"shared": 65_000}))
+    unknown = with_checksum(msgspec.structs.replace(invitation, rules={"shared": 65_000}))
     assert refused(tmp_path, to_json(unknown)) == "rules.missing"
-    over = sealed(msgspec.structs.replace(invitation, ends_ms=1_000))
+    over = with_checksum(msgspec.structs.replace(invitation, ends_ms=1_000))
     assert refused(tmp_path, to_json(over)) == "invitation.over"

@@ -83,7 +83,7 @@ def test_a_refused_invitation_changes_nothing(tmp_path: Path, host: Config, invi
     steps(folder, invitation)
     (folder / joining_node.KEPT_FILE).unlink()
     before = {path: path.read_bytes() for path in folder.iterdir() if path.is_file()}
-    with suppress(Refused), joining_node.as_before_if_refused(folder):
+    with suppress(Refused), joining_node.restore_on_failure(folder):
         steps(folder, invitation)
         (folder / CARD_FILE).write_text("another address")
         raise Refused("invitation.used")
