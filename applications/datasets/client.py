@@ -22,7 +22,7 @@ import msgspec
 from consilium.appkit import Waits, plugins
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Ordered, Word
-from consilium.applications.datasets.contract.duo import Answer, Asked, Condition
+from consilium.applications.datasets.contract.duo import Asked, Condition, RequestDecision
 from consilium.applications.datasets.errors import BAD_OFFER, WITHDRAWN
 from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import delivery
@@ -204,7 +204,7 @@ async def judge(
     met: Sequence[Condition] = (),
     *,
     state: CertifiedState | None = None,
-) -> Answer:
+) -> RequestDecision:
     """Evaluate a request against an offer's terms with the contract's own logic, without ordering.
 
     To evaluate many requests, pass the same `state` to each call so that shared entries are read once.

@@ -74,7 +74,7 @@ Published = Annotated[codec.Bytes32, fields.DOCUMENT]
 Committed = Annotated[codec.Bytes32, COMMITMENT]
 Askers = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=ASKERS_MAX), fields.WHO]
 Tables = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=TABLES_MAX), fields.LIST]
-Standing = Literal["waiting", "committed", "answered", "departed", "silent", "unopened"]
+AnswerStatus = Literal["waiting", "committed", "answered", "departed", "silent", "unopened"]
 """An institution's status in an inquiry.
 
 The last three are protocol violations: it revealed a different answer, did not commit in time, or did not reveal.
@@ -312,7 +312,7 @@ def may_reveal(inquiry: Inquiry, time_ms: int) -> bool:
     return time_ms < inquiry.until_ms and (is_complete or inquiry.commit_until_ms <= time_ms)
 
 
-def answer_status(inquiry: Inquiry, said: Said | None, time_ms: int) -> Standing:
+def answer_status(inquiry: Inquiry, said: Said | None, time_ms: int) -> AnswerStatus:
     """Return the status of a table's owner in an inquiry at a block time."""
     if said is None:
         return "waiting" if time_ms < inquiry.commit_until_ms else "silent"

@@ -24,7 +24,7 @@ from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.operations import commitments, matching, queries
 from consilium.applications.register.operations.matching import VersionAssignment
-from consilium.applications.register.operations.publishing import TOGETHER_BYTES_MAX, Desk, submit
+from consilium.applications.register.operations.publishing import TOGETHER_BYTES_MAX, VersionAllocator, submit
 from consilium.applications.register.operations.queries import find as find, look as look, read as read
 from consilium.client import Committed, RefusedByLedger, Session, registry
 from consilium.contracts.api import MediaType
@@ -105,7 +105,7 @@ async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, me
             return Taken(trial, same[0])
         version = known.trial.versions + 1
         operations = await _version_operations(
-            Desk(session), trial, version, paper, content, media_type=media_type
+            VersionAllocator(session), trial, version, paper, content, media_type=media_type
         )
         return Taken(trial, version, await submit(session, operations))
 
@@ -154,7 +154,7 @@ async def open(
     code = code or commitments.code_of(session.wallet, trial, content)
     if commitments.commitment(trial, code, content) != said.version.commitment:
         raise contract.OTHER_FILE(f"version {version}")
-    digest, operations = await Desk(session).publish(content, said.version.paper, media_type)
+    digest, operations = await VersionAllocator(session).publish(content, said.version.paper, media_type)
     operations.append(
         registry.operation("register.open", contract.Open(trial, version, digest, commitments.salt_of(code)))
     )
@@ -213,7 +213,7 @@ async def _enter_together(
 
     async def attempt() -> list[Taken]:
         places = await matching.places(session.rpc, session.identity, group, trial)
-        desk = Desk(session)
+        desk = VersionAllocator(session)
         found: list[VersionAssignment | Refused] = []
         operations: list[Operation] = []
         for one in group:
@@ -242,7 +242,7 @@ def _taken(found: VersionAssignment | Refused, done: Committed | None) -> Taken:
     return Taken(found.trial, found.version, done if found.is_new else None)
 
 
-async def _entered(desk: Desk, place: VersionAssignment, found: Registration) -> list[Operation]:
+async def _entered(desk: VersionAllocator, place: VersionAssignment, found: Registration) -> list[Operation]:
     content = registration.written(found)
     said = await _version_operations(
         desk, place.trial, place.version, "registration", content, media_type=JSON
@@ -253,7 +253,7 @@ async def _entered(desk: Desk, place: VersionAssignment, found: Registration) ->
 
 
 async def _version_operations(
-    desk: Desk, trial: bytes, version: int, paper: Paper, content: bytes, *, media_type: MediaType
+    desk: VersionAllocator, trial: bytes, version: int, paper: Paper, content: bytes, *, media_type: MediaType
 ) -> list[Operation]:
     """Build the operations that publish a document and record it as a version."""
     digest, operations = await desk.publish(content, paper, media_type)

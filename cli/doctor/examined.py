@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from consilium.cli.doctor.machine import Machine
-from consilium.cli.doctor.peer_probe import Answer
+from consilium.cli.doctor.peer_probe import PeerProbeResult
 from consilium.client.rpc import RpcClient
 from consilium.config.addresses import own_tls, rpc_url
 from consilium.config.layout import CARD_FILE, node_config
@@ -91,12 +91,12 @@ class Examined:
         return frozenset(one["key"] for one in (self.status or {}).get("peers", ()) if one["connected"])
 
     @property
-    def answers(self) -> list[Answer]:
+    def answers(self) -> list[PeerProbeResult]:
         """The probe results of the configured peers that the node is not already connected to."""
         return [one for one in self._heard if one.peer != self.itself]
 
     @property
-    def own_answer(self) -> Answer | None:
+    def own_answer(self) -> PeerProbeResult | None:
         """The result of probing this node's advertised address, which is done only while the node is stopped."""
         return next((one for one in self._heard if one.peer == self.itself), None)
 
@@ -110,7 +110,7 @@ class Examined:
         return read_card(card).peer if card.exists() else None
 
     @cached_property
-    def _heard(self) -> list[Answer]:
+    def _heard(self) -> list[PeerProbeResult]:
         called = [peer for peer in self.config.p2p.peers if peer.key.hex() not in self.connected]
         if self.itself is not None and not self.runs:
             called.append(self.itself)

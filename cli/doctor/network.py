@@ -12,7 +12,7 @@ from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.host_checks import ed25519
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, genesis, secrets
-from consilium.cli.doctor.peer_probe import Answer
+from consilium.cli.doctor.peer_probe import PeerProbeResult
 from consilium.config.addresses import ALL_INTERFACES
 from consilium.config.sections import Peer
 from consilium.ledger.catalogue import CATALOGUE
@@ -137,7 +137,7 @@ def _differing(own: str, about: str) -> str:
     return "; ".join(found)
 
 
-def _code(answer: Answer) -> str:
+def _code(answer: PeerProbeResult) -> str:
     """Return the error code for a peer's failed handshake."""
     if answer.event == "p2p.not_welcome":
         return "peer.other_network" if answer.said["verdict"] == Verdict.WRONG_CHAIN else "peer.other_program"
@@ -146,7 +146,7 @@ def _code(answer: Answer) -> str:
     return _BY_ERROR.get(str(answer.said.get("error")), "peer.away")
 
 
-def _reason(answer: Answer) -> str:
+def _reason(answer: PeerProbeResult) -> str:
     said = answer.said
     if answer.event == "p2p.not_welcome":
         return f"chain {said['chain'][:16]}, protocol {said['version']}"

@@ -33,7 +33,7 @@ SECOND_MS: Final = 1_000
 
 
 @dataclass(slots=True)
-class Answer:
+class PeerProbeResult:
     """The result of probing a peer. If the handshake failed, `event` is the log event and `said` holds its fields."""
 
     peer: Peer
@@ -45,17 +45,19 @@ class Answer:
     """How far this machine's clock is ahead of the peer's."""
 
 
-Call = Callable[[SigningKey, bytes, Sequence[Peer], Callable[[], int]], Coroutine[Any, Any, list[Answer]]]
+Call = Callable[
+    [SigningKey, bytes, Sequence[Peer], Callable[[], int]], Coroutine[Any, Any, list[PeerProbeResult]]
+]
 """The signature of `call`."""
 
 
 async def call(
     key: SigningKey, chain_id: bytes, peers: Sequence[Peer], clock_ms: Callable[[], int]
-) -> list[Answer]:
+) -> list[PeerProbeResult]:
     """Probe the peers concurrently, authenticating with the node's key."""
     credentials, places = Credentials(key), asyncio.Semaphore(CALLS_MAX)
 
-    async def ask(peer: Peer) -> Answer:
+    async def ask(peer: Peer) -> PeerProbeResult:
         async with places:
             return await _call(credentials, chain_id, peer, clock_ms)
 
@@ -72,8 +74,10 @@ def clock_offset_ms(began_ms: int, ended_ms: int, told_ms: int) -> int:
     return (began_ms + ended_ms - SECOND_MS) // 2 - told_ms
 
 
-async def _call(credentials: Credentials, chain_id: bytes, peer: Peer, clock_ms: Callable[[], int]) -> Answer:
-    answer = Answer(peer)
+async def _call(
+    credentials: Credentials, chain_id: bytes, peer: Peer, clock_ms: Callable[[], int]
+) -> PeerProbeResult:
+    answer = PeerProbeResult(peer)
 
     began_ms = clock_ms()
 

@@ -12,7 +12,7 @@ from consilium.client.wallet import Wallet
 from consilium.config.loader import Config
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.mllp.handler import SOURCE
-from consilium.gateway.mllp.message_store import STANDING_FILE, Standing
+from consilium.gateway.mllp.message_store import STANDING_FILE, ActiveRecordStore
 from consilium.ingest.identity_erasure import IdentityErasureResult, destroy_mapping
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue import erasure
@@ -37,7 +37,7 @@ def unlink(
         erasure.keep_out(folder, map(sealing.number, keys_of(known)))
     called, messages = erasure.names_of(folder, patient), config.data_dir / FOLDER / STANDING_FILE
     if called and messages.exists():
-        with closing(Standing(messages)) as standing:
+        with closing(ActiveRecordStore(messages)) as standing:
             standing.forget(lambda reference: mark_of(sealing, SOURCE, reference) in called)
     folders = [folder / config.intake.patients_folder, *([] if wallets is None else [wallets])]
     done = destroy_mapping(folder, patient, *folders)

@@ -14,7 +14,7 @@ from consilium.config.loader import Config
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.listener import Listener
-from consilium.gateway.mllp.message_store import STANDING_FILE, Standing
+from consilium.gateway.mllp.message_store import STANDING_FILE, ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.gateway.mllp.settings import networks
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
@@ -40,7 +40,7 @@ async def running_mllp_listener(
     certificate = _certificate(config)
     folder = config.data_dir / FOLDER
     folder.mkdir(mode=0o700, exist_ok=True)
-    standing = Standing(folder / STANDING_FILE)
+    standing = ActiveRecordStore(folder / STANDING_FILE)
     taking = MessageHandler(
         road,
         RecordIds(institution.wallet.root),

@@ -18,7 +18,7 @@ import msgspec
 import structlog
 
 from consilium.gateway.connector.capabilities import json_of
-from consilium.gateway.connector.http_client import FHIR_JSON, GONE, Answer, SourceClient
+from consilium.gateway.connector.http_client import FHIR_JSON, GONE, SourceClient, SourceResponse
 from consilium.gateway.connector.pages import page_of
 from consilium.gateway.connector.polling import OVERLAP_S
 from consilium.gateway.connector.refetch import ResourceRefetcher
@@ -194,7 +194,7 @@ def _rank(kind: str) -> int:
     return 1 if kind == PATIENT else 2 if is_own(kind) else 0
 
 
-def _pause_s(answer: Answer, otherwise_s: float) -> float:
+def _pause_s(answer: SourceResponse, otherwise_s: float) -> float:
     said = answer.headers.get("Retry-After", "")
     return (
         min(max(float(said[:6]), ASK_MIN_S), ASK_MAX_S) if said.isascii() and said.isdigit() else otherwise_s

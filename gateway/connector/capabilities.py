@@ -12,7 +12,7 @@ import msgspec
 
 from consilium.formats.fhir.definitions import resource_types
 from consilium.formats.fhir.values import parts
-from consilium.gateway.connector.http_client import GONE, Answer, SourceClient
+from consilium.gateway.connector.http_client import GONE, SourceClient, SourceResponse
 from consilium.gateway.connector.versions import PATIENT, is_own
 from consilium.ledger.errors import Refused
 
@@ -67,7 +67,7 @@ async def fetch_capabilities(asking: SourceClient) -> ServerCapabilities:
     )
 
 
-def json_of(answer: Answer, kind: str) -> dict[str, Any]:
+def json_of(answer: SourceResponse, kind: str) -> dict[str, Any]:
     """Parse a response as a JSON object, of resource type `kind` if given. Raises Refused `following.bad_answer`."""
     try:
         found = msgspec.json.decode(answer.raw)

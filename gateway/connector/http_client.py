@@ -41,12 +41,12 @@ _BUSY: Final = frozenset({429, 503})
 _PASSING: Final = frozenset({"following.busy", "following.unreachable"})
 """The error codes that are retried."""
 
-Waits = Callable[[Refused | None, float], None]
+RetryCallback = Callable[[Refused | None, float], None]
 """A callback that receives the error and delay before each retry, and None after recovery."""
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class SourceResponse:
     """A response with a 2xx status or one that the caller accepts. `url` is the URL after redirects."""
 
     status: int
@@ -83,12 +83,12 @@ class SourceClient:
         self.source: Final = source
         self._session = session
         self._login = login
-        self.waits: Waits = lambda refusal, pause_s: None
+        self.waits: RetryCallback = lambda refusal, pause_s: None
         self._tries_max = tries_max
 
     async def read(
         self, address: str, *, also: Set[int] = NOTHING, headers: Mapping[str, str] | None = None
-    ) -> Answer:
+    ) -> SourceResponse:
         """GET a URL and return the whole response. Statuses in `also` are not errors. Raises Refused `following.*`."""
         async with self.opened(address, also=also, headers=headers, within_s=ANSWER_S_MAX) as answer:
             raw = bytearray()
@@ -96,7 +96,7 @@ class SourceClient:
                 raw += part
                 if len(raw) > ANSWER_BYTES_MAX:
                     raise Refused("following.bad_answer", f"the response exceeds {ANSWER_BYTES_MAX} bytes")
-            return Answer(answer.status, bytes(raw), str(answer.url), answer.headers)
+            return SourceResponse(answer.status, bytes(raw), str(answer.url), answer.headers)
 
     @asynccontextmanager
     async def opened(

@@ -15,7 +15,7 @@ from typing import Final
 from urllib.parse import urlencode
 
 from consilium.formats import dates
-from consilium.gateway.connector.http_client import Answer, SourceClient
+from consilium.gateway.connector.http_client import SourceClient, SourceResponse
 from consilium.gateway.connector.pages import Page, page_of
 from consilium.ledger.errors import Refused
 
@@ -83,7 +83,7 @@ class Search:
             asked["_lastUpdated"] = f"ge{self._lower.isoformat(timespec='milliseconds')}"
         return f"{self._asking.source.base}/{self._kind}?{urlencode(asked)}"
 
-    def _see(self, page: Page, answer: Answer) -> None:
+    def _see(self, page: Page, answer: SourceResponse) -> None:
         self._began = self._began or server_time(answer)
         times = [time for one in page.found if (time := moment(one.updated)) is not None]
         bound = self._lower - timedelta(seconds=SLACK_S) if self._lower > EVER else EVER
@@ -100,7 +100,7 @@ class Search:
         self._has_news = not found <= self._names
         self._names = found
 
-    def _next(self, page: Page, answer: Answer) -> str | None:
+    def _next(self, page: Page, answer: SourceResponse) -> str | None:
         """Return the next page's URL, or None at the end. Raises Refused `following.bad_answer` if paging is stuck."""
         if page.next:
             self._idle = 0 if self._has_news else self._idle + 1
@@ -141,7 +141,7 @@ def moment(said: str) -> datetime | None:
     return found if found.tzinfo is not None and found > EVER else None
 
 
-def server_time(answer: Answer) -> datetime | None:
+def server_time(answer: SourceResponse) -> datetime | None:
     """Return the time in a response's Date header, or None."""
     try:
         return parsedate_to_datetime(answer.headers["Date"])

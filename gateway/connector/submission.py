@@ -21,7 +21,7 @@ from consilium.gateway.connector.patients import Patients
 from consilium.gateway.connector.references import ReferenceCache
 from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus
 from consilium.gateway.connector.versions import PATIENT, Version, newest
-from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, Standing
+from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.readers.shared_resources import is_patient_specific
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused, refused_by_others
@@ -252,11 +252,11 @@ class ChangeSubmitter:
             after, decided = some[-1][0], []
             for key, names in some:
                 taken = await self._road.standing(key)
-                if taken is not None and taken.standing is Standing.PENDING:
+                if taken is not None and taken.standing is QueuedBatchStatus.PENDING:
                     waiting.add(key, names)
                     continue
                 decided.append(key)
-                if taken is None or taken.standing is Standing.REFUSED:
+                if taken is None or taken.standing is QueuedBatchStatus.REFUSED:
                     code = _FORGOTTEN if taken is None else taken.code
                     known = await asyncio.to_thread(self._known.find, names)
                     lost = [

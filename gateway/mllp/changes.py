@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from consilium.gateway.mllp import retractions as over
-from consilium.gateway.mllp.message_store import Standing, TopicRecord
+from consilium.gateway.mllp.message_store import ActiveRecordStore, TopicRecord
 from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds, with_reference_id
 from consilium.ingest.queue.api import Change
 from consilium.ingest.readers.converted import Json, valid_resources
@@ -70,7 +70,7 @@ class MessageEffects:
 class MessageConverter:
     """Converts one institution's messages to record changes. Methods block on disk I/O."""
 
-    def __init__(self, names: RecordIds, standing: Standing) -> None:
+    def __init__(self, names: RecordIds, standing: ActiveRecordStore) -> None:
         self._names = names
         self._standing = standing
 
@@ -120,7 +120,7 @@ class _Message:
     """Converts one message about one patient."""
 
     def __init__(
-        self, found: ParsedMessage, patient: str, names: RecordIds, standing: Standing, now_ms: int
+        self, found: ParsedMessage, patient: str, names: RecordIds, standing: ActiveRecordStore, now_ms: int
     ) -> None:
         self._found = found
         self._patient = patient

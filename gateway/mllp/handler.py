@@ -18,7 +18,7 @@ from consilium.gateway.mllp import acknowledgements
 from consilium.gateway.mllp.changes import MessageConverter, MessageEffects
 from consilium.gateway.mllp.frames import Frame, framed
 from consilium.gateway.mllp.header import Header, header_of
-from consilium.gateway.mllp.message_store import Standing
+from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.ingest.queue.api import IngestionBatch, IngestionQueue
 from consilium.ingest.readers.hl7v2.framing import Message, messages
@@ -51,7 +51,7 @@ class MessageHandler:
         self,
         road: IngestionQueue,
         names: RecordIds,
-        standing: Standing,
+        standing: ActiveRecordStore,
         clock_ms: Callable[[], int],
         tell: Callable[[MergeAssertion], None],
     ) -> None:

@@ -42,7 +42,7 @@ KEEPALIVE: Final = ((sockets.SOL_SOCKET, sockets.SO_KEEPALIVE, 1),)
 
 _log: Final = structlog.get_logger("gateway")
 
-Answer = Callable[[Frame], Awaitable[bytes]]
+FrameCallback = Callable[[Frame], Awaitable[bytes]]
 
 
 @dataclass(eq=False, slots=True)
@@ -65,7 +65,7 @@ class Listener:
         port: int,
         senders: Sequence[Network],
         tls: Callable[[], ssl.SSLContext | None],
-        answer: Answer,
+        answer: FrameCallback,
     ) -> None:
         self._senders = senders
         self._tls = tls
@@ -146,7 +146,7 @@ class _Conversation:
         one: _Connection,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        answer: Answer,
+        answer: FrameCallback,
         large: asyncio.Semaphore,
     ) -> None:
         self._one = one

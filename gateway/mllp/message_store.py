@@ -42,7 +42,7 @@ class TopicRecord(NamedTuple):
     reference: str
 
 
-class Standing:
+class ActiveRecordStore:
     """The SQLite database of active records by topic.
 
     Methods are thread-safe, block, and raise Refused `mllp.unusable`.

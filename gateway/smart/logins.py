@@ -25,7 +25,7 @@ from authlib.oauth2.rfc6749 import AccessDeniedError, InvalidRequestError
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.expiring_map import ExpiringMap
-from consilium.gateway.smart.oauth import Answer, Login, Request
+from consilium.gateway.smart.oauth import Login, OAuthResponse, Request
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.provider import LOGOUT, Attempt, Provider
 from consilium.gateway.smart.server import Server
@@ -82,7 +82,7 @@ class Logins:
         self._patients = patients
         self._pending = ExpiringMap[_Pending]("logins", PENDING_MAX, server.clock_ms)
 
-    async def begin(self, data: dict[str, str], browser: str) -> Answer:
+    async def begin(self, data: dict[str, str], browser: str) -> OAuthResponse:
         """Start a login and return the redirect.
 
         Raises OAuth2Error if there is no valid redirect URI to report it to.
@@ -96,13 +96,13 @@ class Logins:
         except OAuth2Error as error:
             if not error.redirect_uri:
                 raise
-            answer: Answer = self._server.handle_error_response(request, error)
+            answer: OAuthResponse = self._server.handle_error_response(request, error)
             return answer
         except Refused as refusal:
             return self._denied(request, refusal)
-        return Answer(302, "", (("Location", address),))
+        return OAuthResponse(302, "", (("Location", address),))
 
-    async def returned(self, data: Mapping[str, str], browser: str) -> Answer | PatientPrompt:
+    async def returned(self, data: Mapping[str, str], browser: str) -> OAuthResponse | PatientPrompt:
         """Handle the identity provider's callback. Return a redirect or a patient prompt. Raises OAuth2Error."""
         pending = self._take(data.get("state", ""), browser)
         try:
@@ -125,7 +125,7 @@ class Logins:
             return self._done(pending, login)
         return self._ask(replace(pending, login=login))
 
-    async def chosen(self, data: Mapping[str, str], browser: str) -> Answer | PatientPrompt:
+    async def chosen(self, data: Mapping[str, str], browser: str) -> OAuthResponse | PatientPrompt:
         """Handle the patient selection. Return the redirect with a code, or prompt again. Raises OAuth2Error."""
         pending = self._take(data.get("choice", ""), browser)
         if pending.login is None:
@@ -180,7 +180,7 @@ class Logins:
             sanitise_description(sentence), state=request.payload.state, redirect_uri=grant.redirect_uri
         )
 
-    def _denied(self, request: Request, refusal: Refused) -> Answer:
+    def _denied(self, request: Request, refusal: Refused) -> OAuthResponse:
         # Keep user names out of the log. The user sees the message and can tell the operator.
         detail = "" if refusal.code == "smart.unknown_person" else refusal.detail
         _log.warning("gateway.login_refused", code=refusal.code, detail=detail)
@@ -189,7 +189,7 @@ class Logins:
             state=request.payload.state,
             redirect_uri=request.payload.redirect_uri or request.client.get_default_redirect_uri(),
         )
-        answer: Answer = self._server.handle_error_response(request, told)
+        answer: OAuthResponse = self._server.handle_error_response(request, told)
         return answer
 
     def _ask(self, pending: _Pending, wrong: str = "") -> PatientPrompt:
@@ -197,8 +197,8 @@ class Logins:
         self._pending.add(choice, pending, pending.until_ms)
         return PatientPrompt(pending.request.client.client.name, choice, wrong)
 
-    def _done(self, pending: _Pending, login: Login) -> Answer:
-        answer: Answer = self._server.create_authorization_response(
+    def _done(self, pending: _Pending, login: Login) -> OAuthResponse:
+        answer: OAuthResponse = self._server.create_authorization_response(
             pending.request, grant_user=login, grant=pending.grant
         )
         return answer

@@ -28,7 +28,7 @@ class Login:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class OAuthResponse:
     """An OAuth response: status, body and headers."""
 
     status: int

@@ -23,7 +23,7 @@ from consilium.gateway.smart.error_descriptions import sentence_of
 from consilium.gateway.smart.expiring_map import ExpiringMap
 from consilium.gateway.smart.grants import ACCESS_S, CodeGrant, IdToken, Pkce, RefreshGrant, ServiceGrant
 from consilium.gateway.smart.launches import LAUNCHES_MAX, Launch, LaunchEndpoint
-from consilium.gateway.smart.oauth import Answer, Code, EndpointUrls, Login, Request
+from consilium.gateway.smart.oauth import Code, EndpointUrls, Login, OAuthResponse, Request
 from consilium.gateway.smart.store import ACCESS, REFRESH, Grant, Store, new_grant_id
 from consilium.gateway.smart.token_endpoints import Introspection, Revocation
 
@@ -110,11 +110,11 @@ class Server(AuthorizationServer):
         """Return the request unchanged, because the routes have already converted it."""
         return request
 
-    def handle_response(self, status: int, body: Any, headers: list[tuple[str, str]]) -> Answer:
+    def handle_response(self, status: int, body: Any, headers: list[tuple[str, str]]) -> OAuthResponse:
         """Wrap Authlib's response in an `Answer`."""
-        return Answer(status, body, tuple(headers))
+        return OAuthResponse(status, body, tuple(headers))
 
-    def handle_error_response(self, request: Request | None, error: OAuth2Error) -> Answer:
+    def handle_error_response(self, request: Request | None, error: OAuth2Error) -> OAuthResponse:
         """Return an error response that always has a description."""
         error.description = sentence_of(error)
         return self.handle_response(*error())

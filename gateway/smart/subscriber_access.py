@@ -20,7 +20,7 @@ GONE: Final = ("identity.", "session")
 """The prefixes of ledger errors that mean that a user's access has ended."""
 
 
-class Standing:
+class SubscriberAccess:
     """Implements `subscribers.Subscribers` with the login store and the client registry."""
 
     def __init__(self, clients: Clients, store: Store, shifts: SessionKeyManager) -> None:

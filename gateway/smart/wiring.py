@@ -38,7 +38,7 @@ from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.settings import LoginSettings
 from consilium.gateway.smart.staff import Named, Staff
 from consilium.gateway.smart.store import Store
-from consilium.gateway.smart.subscriber_access import Standing
+from consilium.gateway.smart.subscriber_access import SubscriberAccess
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import create_secret, read_secret
 
@@ -64,7 +64,7 @@ class Smart:
     served: DeclaredCapabilities
     origins: Origins
     sweeping: asyncio.Task[None]
-    standing: Standing
+    standing: SubscriberAccess
 
 
 @asynccontextmanager
@@ -116,7 +116,7 @@ async def open_smart_server(
                     served=discovery.security_section(place.issuer),
                     origins=Origins(clients),
                     sweeping=sweeping,
-                    standing=Standing(clients, store, shifts),
+                    standing=SubscriberAccess(clients, store, shifts),
                 )
             finally:
                 sweeping.cancel()

@@ -68,7 +68,7 @@ SERVED: Final = DeclaredCapabilities(
 )
 
 
-class Desk:
+class SubscriptionHandler:
     """Handles the Subscription routes."""
 
     def __init__(

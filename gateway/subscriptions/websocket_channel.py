@@ -34,10 +34,10 @@ SENT_S: Final = 30.0
 MESSAGE_BYTES_MAX: Final = 4_096
 
 
-class Line(web.WebSocketResponse):
+class SubscriptionSocket(web.WebSocketResponse):
     """A WebSocket response that runs its handler during `prepare`."""
 
-    def __init__(self, talk: Callable[[Line], Awaitable[None]]) -> None:
+    def __init__(self, talk: Callable[[SubscriptionSocket], Awaitable[None]]) -> None:
         super().__init__(heartbeat=PING_S, max_msg_size=MESSAGE_BYTES_MAX)
         self._talk = talk
 
@@ -65,8 +65,8 @@ class WebSocketChannel:
         self._bound = bound
         self._words: dict[str, tuple[float, Sequence[str]]] = {}
         """Maps each binding token to its expiry and subscriptions."""
-        self._open: dict[str, Line] = {}
-        self._lines: set[Line] = set()
+        self._open: dict[str, SubscriptionSocket] = {}
+        self._lines: set[SubscriptionSocket] = set()
 
     def word(self, subscriptions: Sequence[str]) -> str:
         """Issue a single-use binding token for these subscriptions."""
@@ -101,13 +101,13 @@ class WebSocketChannel:
         """Accept a WebSocket request. Raises Refused `gateway.subscriptions_full`."""
         if len(self._lines) >= LINES_MAX:
             raise Refused("gateway.subscriptions_full", f"at most {LINES_MAX} WebSockets can be open")
-        return Line(self._talk)
+        return SubscriptionSocket(self._talk)
 
     async def close(self) -> None:
         """Close all connections."""
         await asyncio.gather(*(line.close(code=WSCloseCode.GOING_AWAY) for line in self._lines))
 
-    async def _talk(self, line: Line) -> None:
+    async def _talk(self, line: SubscriptionSocket) -> None:
         mine: set[str] = set()
         self._lines.add(line)
         try:

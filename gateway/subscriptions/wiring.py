@@ -23,7 +23,7 @@ from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
 from consilium.gateway.subscriptions.ledger import LedgerAccessPredictor
 from consilium.gateway.subscriptions.models import Subscription
 from consilium.gateway.subscriptions.requests import HOOK
-from consilium.gateway.subscriptions.routes import Desk
+from consilium.gateway.subscriptions.routes import SubscriptionHandler
 from consilium.gateway.subscriptions.sender import NotificationSender
 from consilium.gateway.subscriptions.sources import (
     AccessLogSource,
@@ -82,7 +82,7 @@ class Subscriptions:
             self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms
         )
         self._hearing = EventCollector(rpc, self._store, drafts, clock_ms, self._sending.news, base)
-        self.routes = Desk(
+        self.routes = SubscriptionHandler(
             askers, subscribers, self._store, self._hearing, self._sending, looking, self._hooks, lines
         ).routes()
 

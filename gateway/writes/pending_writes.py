@@ -14,7 +14,7 @@ from typing import Final
 from consilium.gateway.charts.assembly import ChartRecord, assemble_chart
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.core.requester import FhirRequester
-from consilium.ingest.queue.api import IngestionQueue, Standing
+from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
 
 FRESH_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -91,10 +91,10 @@ class PendingWrites:
         if asker.patient not in (None, known.patient):
             return None
         taken = await self._road.standing(known.delivery or b"")
-        if taken is not None and taken.standing is Standing.REFUSED:
+        if taken is not None and taken.standing is QueuedBatchStatus.REFUSED:
             self._forget(key)
             return None
-        if taken is None or taken.standing is Standing.ANCHORED:
+        if taken is None or taken.standing is QueuedBatchStatus.ANCHORED:
             with contextlib.suppress(Refused):
                 chart = await self._charts.open(asker, known.patient)
                 if (entry := _of_record(chart, known.entry.record)) is not None:

@@ -30,7 +30,7 @@ from consilium.gateway.writes.changes import IncomingResource, ResourceWriter, W
 from consilium.gateway.writes.errors import as_http_error
 from consilium.gateway.writes.patch import patched
 from consilium.gateway.writes.pending_writes import PendingWrites
-from consilium.ingest.queue.api import IngestionQueue, Standing
+from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
 from consilium.ledger.errors import Refused
 
 NOT_HERE: Final = frozenset(
@@ -109,7 +109,7 @@ class _Writer:
         if newest is None:
             raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
         kept = await self._road.find(newest.entry.record)
-        standing = Standing.ANCHORED if kept is None else kept.taken.standing
+        standing = QueuedBatchStatus.ANCHORED if kept is None else kept.taken.standing
         said: list[dict[str, Any]] = [
             {"name": "standing", "valueCode": standing.value},
             {"name": "record", "valueString": newest.entry.record.hex()},

@@ -71,7 +71,7 @@ def _of_name(text: str) -> Mapping[int, str]:
 
 def _of_text(text: str) -> dict[int, str]:
     listed = _listed_words(text)
-    found: dict[PhraseKind, list[Standing]] = {kind: [] for kind in PhraseKind}
+    found: dict[PhraseKind, list[PhraseMatch]] = {kind: [] for kind in PhraseKind}
     for phrase, where in _phrases_found(listed, lexicon()):
         found[phrase.kind].append((phrase, where))
     silent = {place for _, where in found[PhraseKind.ORDINARY] for place in where}
@@ -84,7 +84,7 @@ def _of_text(text: str) -> dict[int, str]:
     return classes
 
 
-Standing = tuple[Phrase, dict[int, str]]
+PhraseMatch = tuple[Phrase, dict[int, str]]
 """A phrase found in a text, with its words by position."""
 
 
@@ -96,7 +96,7 @@ class _Listed(NamedTuple):
     ors: set[int]
 
 
-def _denied(found: Mapping[PhraseKind, list[Standing]], listed: _Listed, *, is_form: bool) -> set[int]:
+def _denied(found: Mapping[PhraseKind, list[PhraseMatch]], listed: _Listed, *, is_form: bool) -> set[int]:
     """Return the positions of negated phrases.
 
     A denial negates the next phrase, and phrases that overlap it or follow it after "or", if the phrase ends the

@@ -56,7 +56,7 @@ class IngestionBatch:
     recorder: Session | None = None
 
 
-class Standing(StrEnum):
+class QueuedBatchStatus(StrEnum):
     """The status of a batch."""
 
     PENDING = "pending"
@@ -74,7 +74,7 @@ class AcceptedBatch:
 
     key: bytes
     records: tuple[bytes | None, ...]
-    standing: Standing = Standing.PENDING
+    standing: QueuedBatchStatus = QueuedBatchStatus.PENDING
     height: int | None = None
     code: str = ""
 

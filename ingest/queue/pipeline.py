@@ -20,7 +20,7 @@ import msgspec
 import structlog
 
 from consilium.client.session import Session
-from consilium.ingest.queue.api import AcceptedBatch, AcceptedRecord, IngestionBatch, Standing
+from consilium.ingest.queue.api import AcceptedBatch, AcceptedRecord, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.contents import QueueCipher, Share
 from consilium.ingest.queue.inbox import Inbox, Row, State
 from consilium.ingest.queue.recorder import QueueRecorder, RecordingProgress
@@ -161,7 +161,7 @@ class IngestionPipeline:
         while True:
             news = self._decided
             found = await self.standing(key)
-            if found is None or found.standing is not Standing.PENDING:
+            if found is None or found.standing is not QueuedBatchStatus.PENDING:
                 return found
             await _wait_or_poll(news)
 
@@ -182,7 +182,7 @@ class IngestionPipeline:
         if found is None:
             return None
         identity, stands, state, sealed = found
-        taken = AcceptedBatch(b"", (), Standing.ANCHORED) if state is None else _taken(state)
+        taken = AcceptedBatch(b"", (), QueuedBatchStatus.ANCHORED) if state is None else _taken(state)
         for share in map(self._sealing.share, sealed):
             for item in share.items:
                 if item.record == record:
@@ -339,7 +339,13 @@ def _together(rows: Sequence[tuple[int, bytes | None, bytes]]) -> Iterator[tuple
 
 
 def _taken(state: State) -> AcceptedBatch:
-    standing = Standing.REFUSED if state.code else Standing.PENDING if state.waiting else Standing.ANCHORED
+    standing = (
+        QueuedBatchStatus.REFUSED
+        if state.code
+        else QueuedBatchStatus.PENDING
+        if state.waiting
+        else QueuedBatchStatus.ANCHORED
+    )
     height = None if state.waiting or not state.height else state.height
     return AcceptedBatch(state.key, state.records, standing, height, state.code)
 

@@ -53,7 +53,7 @@ from consilium.node.consensus.membership import (
 from consilium.node.consensus.quorum_watch import QuorumWatch
 from consilium.node.consensus.restart import KINDS as RESTART_KINDS, Restart
 from consilium.node.consensus.rule_watch import RuleWatch
-from consilium.node.consensus.validator_status import Standing
+from consilium.node.consensus.validator_status import ValidatorStatusTracker
 from consilium.node.custody.custody import KINDS as ENVELOPE_KINDS
 from consilium.node.membership.invitations.admission_poller import AdmissionPoller
 from consilium.node.membership.invitations.handler import InvitationHandler
@@ -318,7 +318,9 @@ class _Node:
             reload=self._read_peers,
         )
         self._on_the_way = AdmissionPoller(self._config, parts.wallet)
-        self._standing = Standing(parts.key.public, executor, validates=self._config.node.role == "validator")
+        self._standing = ValidatorStatusTracker(
+            parts.key.public, executor, validates=self._config.node.role == "validator"
+        )
         self._standing.look()
 
     def _whether_apart(self) -> dict[str, Any]:

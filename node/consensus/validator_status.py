@@ -26,7 +26,7 @@ UNKNOWN: Final = (
 _log = structlog.get_logger("consilium.node")
 
 
-class Standing:
+class ValidatorStatusTracker:
     """Tracks this node's validator status.
 
     `told` explains why it does not vote, and is empty for a voter or an observer.

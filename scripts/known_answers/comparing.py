@@ -21,7 +21,7 @@ NOTHING: Final = "nothing"
 
 
 @dataclass(frozen=True)
-class Answer:
+class StepOutcome:
     """The outcome of a step.
 
     `by` is the party that rejected it: client, ledger or other. `code` is the application's error code, and `whys`
@@ -45,7 +45,7 @@ class Answer:
         return f"{REFUSE} {self.code} (by the {self.by})" if self.by else ACCEPT
 
 
-def judge(asked: Asked, answer: Answer) -> str:
+def judge(asked: Asked, answer: StepOutcome) -> str:
     """Return the expected answer if the actual one differs from it, or an empty string."""
     expected = asked.verdict if asked.why is None else f"{asked.verdict} {asked.why}"
     if answer.failed or asked.verdict not in (answer.verdict, EITHER):

@@ -20,7 +20,7 @@ from consilium.client.transactions.error_origin import refused_by
 from consilium.ledger.errors import Refused
 from consilium.testkit.cases import Adapter, Case, NotReplayable, Step
 from consilium.testkit.local_cluster import LocalCluster
-from scripts.known_answers.comparing import Answer, differences, judge
+from scripts.known_answers.comparing import StepOutcome, differences, judge
 from scripts.known_answers.reading import Asked, KnownCase
 
 DAY_MS: Final = 86_400_000
@@ -40,7 +40,7 @@ class Outcome:
     expected; `trouble` why it could not be replayed."""
 
     case: KnownCase
-    answers: list[tuple[Step, Answer]] = field(default_factory=list)
+    answers: list[tuple[Step, StepOutcome]] = field(default_factory=list)
     differing: list[dict[str, Any]] = field(default_factory=list)
     trouble: str = ""
 
@@ -211,20 +211,20 @@ async def _step(acting: Adapter, outcome: Outcome, asked: Asked) -> None:
         outcome.differing.append({"step": asked.step.number, "expected": expected, "answered": str(answer)})
 
 
-async def _answer(acting: Adapter, step: Step) -> Answer:
+async def _answer(acting: Adapter, step: Step) -> StepOutcome:
     """Run a step. An error code that the adapter knows is a verdict, and any other error is a failure."""
     try:
         async with asyncio.timeout(STEP_TIMEOUT_S):
-            return Answer(told=await acting.act(step))
+            return StepOutcome(told=await acting.act(step))
     except NotReplayable:
         raise
     except Refused as refusal:
         whys = acting.whys.get(refusal.code)
         if whys is None:
-            return Answer(failed=str(refusal))
-        return Answer(SPEAKERS[refused_by(refusal)], refusal.code, whys)
+            return StepOutcome(failed=str(refusal))
+        return StepOutcome(SPEAKERS[refused_by(refusal)], refusal.code, whys)
     except Exception as error:  # noqa: BLE001 - a fault in one case is reported, and ends none of the others
-        return Answer(failed=_fault(error))
+        return StepOutcome(failed=_fault(error))
 
 
 async def _compare_facts(acting: Adapter, outcome: Outcome) -> None:

@@ -30,7 +30,7 @@ from consilium.appkit import (
 )
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
-from consilium.applications.accounts.cli.context import Desk, NoteOption
+from consilium.applications.accounts.cli.context import NoteOption, PaymentService
 from consilium.applications.accounts.cli.parsers import (
     AmountArgument,
     Issuer,
@@ -151,7 +151,7 @@ async def transfer(
     holder, currency, units = await parsers.payer(session, source, asked, issuer, receiver)
     part = contract.Part(receiver, units, None)
     with formatted_amounts(currency):
-        done = await Desk(session, chosen, report).once(
+        done = await PaymentService(session, chosen, report).once(
             ("transfer", holder, receiver, currency.id, units, note),
             lambda keep: client.transfer(session, currency.id, [part], source=holder, keep=keep),
             note=note,
@@ -251,7 +251,9 @@ async def hold(
 
     said = ("hold", holder, receiver, currency.id, units, rule, *(fact or ()), note)
     with formatted_amounts(currency):
-        done = await Desk(session, chosen, report).once(said, perform, beside=(made.hex(),), note=note)
+        done = await PaymentService(session, chosen, report).once(
+            said, perform, beside=(made.hex(),), note=note
+        )
     (identifier,) = done.beside
     await parsers.name_programmes(session, (holder, receiver))
     value = {
@@ -317,7 +319,7 @@ async def give(
 
     said, codes = ("give", holder, currency.id, amounts, note), [one.code for one in fresh]
     with formatted_amounts(currency):
-        here = Desk(session, chosen, report)
+        here = PaymentService(session, chosen, report)
         done = await here.once(said, perform, beside=codes, note=note, however_late=True)
     a_person = len(amounts) // count
     made = [
@@ -368,7 +370,9 @@ async def take(
         with formatted_amounts(found.currency):
             return await client.take(session, held, units, keep=keep)
 
-    done = await Desk(session, chosen, report).once(("take", identifier, amount, note), perform, note=note)
+    done = await PaymentService(session, chosen, report).once(
+        ("take", identifier, amount, note), perform, note=note
+    )
     (moved,) = [
         one async for one in queries.moves(session, identifier) if one.transaction == done.committed.id
     ]
@@ -519,7 +523,7 @@ async def statement(
     holder = owner if programme is None else await parsers.programme(session, owner, programme)
     found_in = await client.currency(session, currency, issuer=issuer, holder=holder)
     found = await client.statement(session, found_in, holder, since_ms=since, until_ms=until)
-    notes = Desk(session, chosen, report).notes()
+    notes = PaymentService(session, chosen, report).notes()
     await parsers.name_programmes(session, (holder, *(one.other for one in found.entries if one.other)))
     if out is not None:
         called = naming.current().called

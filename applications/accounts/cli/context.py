@@ -25,7 +25,7 @@ NoteOption = Annotated[
 ]
 
 
-class Desk:
+class PaymentService:
     """Submits payments idempotently and stores their notes in the node's `accounts` folder."""
 
     def __init__(self, session: Session, chosen: Node, report: Report) -> None:

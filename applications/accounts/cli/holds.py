@@ -25,7 +25,7 @@ from consilium.appkit import (
 )
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
-from consilium.applications.accounts.cli.context import Desk
+from consilium.applications.accounts.cli.context import PaymentService
 from consilium.applications.accounts.cli.parsers import AmountArgument, Issuer, To, formatted_amounts
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.model.voucher import Voucher
@@ -96,7 +96,7 @@ async def pledge(
     found = await parsers.active_hold(session, held.hold)
     units, awaited = asked.of(found.currency), Awaited(fact, to, about)
     with formatted_amounts(found.currency):
-        done = await Desk(session, chosen, report).once(
+        done = await PaymentService(session, chosen, report).once(
             ("pledge", held.hold, to, units, fact, about),
             lambda keep: client.pledge(session, held, to, units, awaited, until, keep=keep),
         )
@@ -123,7 +123,7 @@ async def collect(session: Session, chosen: Node, report: Report, thing: Subject
             return await client.collect(session, one.id, thing, keep=keep)
         return await client.take(session, one.id, keep=keep)
 
-    done = await Desk(session, chosen, report).once(("collect", thing), perform)
+    done = await PaymentService(session, chosen, report).once(("collect", thing), perform)
     (moved,) = [
         one
         for hold in await queries.left(session, thing)

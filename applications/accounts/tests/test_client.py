@@ -16,7 +16,7 @@ from consilium.appkit import plugins
 from consilium.appkit.cli.output import Report
 from consilium.appkit.hooks import Waits
 from consilium.applications.accounts import client, contract, hooks
-from consilium.applications.accounts.cli.context import Desk
+from consilium.applications.accounts.cli.context import PaymentService
 from consilium.applications.accounts.contract import Awaited, Part
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.operations import statement
@@ -246,7 +246,7 @@ async def test_what_a_payment_was_for_stands_in_ones_own_statement(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     async with bank() as here:
-        desk = Desk(here.north, MemoryNode(), Report(as_json=True))
+        desk = PaymentService(here.north, MemoryNode(), Report(as_json=True))
         parts = [Part(here.south.identity, 5_00, None)]
 
         async def pay(keep: client.Keep) -> Committed:

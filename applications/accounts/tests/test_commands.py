@@ -14,7 +14,7 @@ from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import parsers as typed
 from consilium.applications.accounts.cli.commands import app
-from consilium.applications.accounts.cli.context import Desk
+from consilium.applications.accounts.cli.context import PaymentService
 from consilium.applications.accounts.cli.holds import app as waiting
 from consilium.applications.accounts.contract import Awaited, Part
 from consilium.applications.accounts.model import voucher
@@ -178,7 +178,7 @@ def test_after_a_lost_answer_it_is_paid_once() -> None:
         (("transfer", "5", "--to", SOUTH), typed, "name_programmes"),
         (("hold", "5", "--to", SOUTH, "--until", "2030-01-01"), typed, "name_programmes"),
         (("take", PAPER.code, "--amount", "8"), queries, "moves"),
-        (("transfer", "5", "--to", SOUTH, "--note", "Rent"), Desk, "_write"),
+        (("transfer", "5", "--to", SOUTH, "--note", "Rent"), PaymentService, "_write"),
     ],
 )
 def test_what_breaks_off_behind_the_payment_does_not_let_it_be_paid_again(

@@ -130,7 +130,7 @@ def visas(read: Sequence[CheckedVisa], now_s: float, views: Sequence[str] | None
     )
 
 
-def verdict(answer: duo.Answer, said: Terms) -> str:
+def verdict(answer: duo.RequestDecision, said: Terms) -> str:
     """Describe the decision on a request. A denial also lists the purposes that the terms allow."""
     if answer.verdict == "no":
         why = answer.why or duo_codes.PUBLISHED[answer.code][1]

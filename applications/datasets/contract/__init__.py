@@ -23,7 +23,7 @@ from typing import Annotated, Final, Literal, NamedTuple
 import msgspec
 
 from consilium.applications.datasets.contract import duo
-from consilium.applications.datasets.contract.duo import Answer, Asked, Disease, Terms
+from consilium.applications.datasets.contract.duo import Asked, Disease, RequestDecision, Terms
 from consilium.contracts.api import (
     DAY_MS,
     ID_BYTES,
@@ -449,7 +449,7 @@ def evaluate_request(
     asked: Asked,
     met: list[duo.Condition],
     charge: Callable[[int], object] = bool,
-) -> Answer:
+) -> RequestDecision:
     """Evaluate a request against an offer's terms, using the provider's disease hierarchy.
 
     `charge` is called with the cost of each disease lookup.

@@ -100,7 +100,7 @@ class Asked(codec.Wire, frozen=True):
     agrees: Annotated[list[Duty], msgspec.Meta(max_length=len(get_args(Duty))), ASKED]
 
 
-class Answer(NamedTuple):
+class RequestDecision(NamedTuple):
     """The decision on a data request.
 
     `code` is the code that denies it, `why` explains a manual review or a denial, and `duties` are the obligations
@@ -170,32 +170,32 @@ HOLDS: Final[dict[str, Callable[[RuleInput], bool]]] = {
 """For each modifier, whether a request satisfies it."""
 
 
-def decide(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> Answer:
+def decide(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> RequestDecision:
     """Evaluate a request against terms of use."""
     by_codes = _by_codes(terms, asked, met, within)
     if not asked.topics:
         return by_codes
     # Tell the reviewer which denial an approval would overrule.
     overruled = f"; by the codes alone, {by_codes}" if by_codes.verdict == "no" else ""
-    return Answer("person", why=f"the request concerns {', '.join(asked.topics)}{overruled}")
+    return RequestDecision("person", why=f"the request concerns {', '.join(asked.topics)}{overruled}")
 
 
-def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> Answer:
+def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> RequestDecision:
     one = RuleInput(terms, asked, met, _together([within(each, terms.diseases) for each in asked.diseases]))
     permission, *modifiers = terms.codes
     if "care" in asked.aims and permission != "NRES" and "CC" not in modifiers:
-        return Answer("no", permission, "research only")
+        return RequestDecision("no", permission, "research only")
     is_unplaced = permission == "DS" and "disease" in asked.aims and one.is_within is None
     if is_unplaced:  # a request that is denied for any disease does not need manual review
         one = one._replace(is_within=True)
     if not all(PERMITS[permission](one, aim) for aim in asked.aims if aim != "care"):
-        return Answer("no", permission)
+        return RequestDecision("no", permission)
     forbids = next((code for code in modifiers if not HOLDS[code](one)), None)
     if forbids is not None:
-        return Answer("no", forbids)
+        return RequestDecision("no", forbids)
     if is_unplaced:
-        return Answer("person", why="the disease is not in the provider's disease hierarchy")
-    return Answer("yes", duties=tuple(code for code in modifiers if code in DUTIES))
+        return RequestDecision("person", why="the disease is not in the provider's disease hierarchy")
+    return RequestDecision("yes", duties=tuple(code for code in modifiers if code in DUTIES))
 
 
 def accepted(terms: Terms) -> tuple[str, ...]:

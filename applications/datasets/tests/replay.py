@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Final
 
 from consilium.appkit import plugins
 from consilium.applications.datasets import client
-from consilium.applications.datasets.contract.duo import Answer, Asked, Condition
+from consilium.applications.datasets.contract.duo import Asked, Condition, RequestDecision
 from consilium.applications.datasets.formats import documents as forms, duos
 from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import duo_codes, ontology, visa_requirements, visas
@@ -116,7 +116,7 @@ class Replay(Adapter):
         asked = next(one for one in documents if _kind(one) == "requests")
         requests = {one["id"]: forms.request_of(one, known) for one in asked}
 
-        async def row(one: Mapping[str, Any]) -> dict[str, Answer]:
+        async def row(one: Mapping[str, Any]) -> dict[str, RequestDecision]:
             described = forms.offer_of(one, known)
             judge = await self._judge(described)
             return {
@@ -161,7 +161,7 @@ class Replay(Adapter):
                 self._offered[terms] = await self._parties.offer(hospital, OfferDescription(described.terms))
         offered, state = self._offered[terms], self._parties.diseases
 
-        async def judge(asked: Asked, met: Sequence[Condition]) -> Answer:
+        async def judge(asked: Asked, met: Sequence[Condition]) -> RequestDecision:
             return await client.judge(hospital, offered, asked, met, state=state)
 
         return judge
@@ -307,7 +307,7 @@ def _ontology(case: Case) -> Ontology:
 # --- answers in the words of the files --------------------------------------------------------------------------------
 
 
-def _words(answer: Answer) -> frozenset[str]:
+def _words(answer: RequestDecision) -> frozenset[str]:
     """With its reason, or without."""
     return frozenset({str(answer), PERSON if answer.verdict == "person" else answer.verdict})
 

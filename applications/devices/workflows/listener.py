@@ -34,7 +34,7 @@ IDLE_S: Final = 3_600.0
 """Connections that are idle for this long are closed."""
 TAKEN_AT_ONCE: Final = 10_000
 
-Answer = dict[str, Any]
+Acknowledgement = dict[str, Any]
 
 
 class Tally:
@@ -44,7 +44,7 @@ class Tally:
         self.verdicts: Counter[str] = Counter()
         self.refused: Counter[str] = Counter()
 
-    def count(self, outcomes: Sequence[Outcome | None]) -> Answer:
+    def count(self, outcomes: Sequence[Outcome | None]) -> Acknowledgement:
         """Add one line's outcomes to the counts and return the acknowledgement for that line."""
         answer: Counter[str] = Counter()
         for one in outcomes:
@@ -60,12 +60,14 @@ class Tally:
         return {**answer, **why}
 
     @property
-    def value(self) -> Answer:
+    def value(self) -> Acknowledgement:
         """The counts as a JSON object."""
         return {**{one.value: self.verdicts[one.value] for one in Verdict}, "why": dict(self.refused)}
 
 
-async def take_lines(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally) -> list[Answer]:
+async def take_lines(
+    gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally
+) -> list[Acknowledgement]:
     """Process lines and return an acknowledgement for each. An invalid line does not affect the others."""
     read: list[list[Reading | ClockNote] | Refused] = []
     for line in lines:
@@ -87,7 +89,9 @@ async def take_lines(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tal
     return answers
 
 
-async def take_file(gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, tally: Tally) -> list[Answer]:
+async def take_file(
+    gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, tally: Tally
+) -> list[Acknowledgement]:
     """Process a file in any supported format and return the errors for its invalid lines.
 
     Raises the errors of `readers.read` if the file is an unreadable document.
@@ -107,7 +111,7 @@ async def take_file(gateway: Gateway, raw: bytes, zone: tzinfo, device: Names, t
         for start in range(0, len(came), TAKEN_AT_ONCE):
             tally.count(await gateway.take(came[start : start + TAKEN_AT_ONCE]))
         return []
-    wrong: list[Answer] = []
+    wrong: list[Acknowledgement] = []
     for start in range(0, len(lines), TAKEN_AT_ONCE):
         answers = await take_lines(gateway, lines[start : start + TAKEN_AT_ONCE], zone, tally)
         wrong += [{"line": start + place, **one} for place, one in enumerate(answers, 1) if "error" in one]

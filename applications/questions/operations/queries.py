@@ -8,7 +8,7 @@ from functools import partial
 
 from consilium.appkit import active_items_of as standing
 from consilium.applications.questions import contract
-from consilium.applications.questions.contract import AskedTable, Inquiry, Standing
+from consilium.applications.questions.contract import AnswerStatus, AskedTable, Inquiry
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.operations import results
@@ -30,7 +30,7 @@ class Site:
     """A table in an inquiry, with its owner's answer status."""
 
     table: Table
-    standing: Standing
+    standing: AnswerStatus
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ TOGETHER_BYTES_MAX: Final = 80_000
 """The maximum size of the documents in one transaction, which keeps it within the weight limit."""
 
 
-class Desk:
+class VersionAllocator:
     """Allocates document version numbers. Use a new instance for each call, because others may publish meanwhile."""
 
     def __init__(self, session: Session) -> None:

@@ -19,7 +19,7 @@ from consilium.applications.supply.store.database import Lot, State
 from consilium.applications.supply.workflows import typed_events
 from consilium.applications.supply.workflows.capture import Outcome
 from consilium.applications.supply.workflows.inventory import IncomingShipment, RecalledStock, Row
-from consilium.applications.supply.workflows.recalls import Holder, Standing
+from consilium.applications.supply.workflows.recalls import Holder, RecallProgress
 from consilium.applications.supply.workflows.verify import Verdict
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
@@ -295,7 +295,7 @@ def recalls(found: Sequence[RecalledStock]) -> Answer:
     )
 
 
-def standing(found: Sequence[Standing]) -> Answer:
+def standing(found: Sequence[RecallProgress]) -> Answer:
     """Format the progress of recalls: each holder's packs and response."""
     value = [
         {
@@ -334,7 +334,7 @@ def standing(found: Sequence[Standing]) -> Answer:
     return Answer(value, table(told, columns, rows))
 
 
-def _answered(recall: Standing, holder: Holder) -> str:
+def _answered(recall: RecallProgress, holder: Holder) -> str:
     if holder.answered is not None:
         return day_of(holder.answered.at_ms)
     return "not yet" if holder in recall.silent else ""

@@ -68,7 +68,7 @@ class Holder(NamedTuple):
     answered: Answered | None
 
 
-class Standing(NamedTuple):
+class RecallProgress(NamedTuple):
     """The progress of a lot's recall."""
 
     lot: bytes
@@ -82,7 +82,7 @@ class Standing(NamedTuple):
         return [one for one in self.holders if one.answered is None and one.who != by]
 
 
-async def standing(session: Session, lot: bytes) -> Standing:
+async def standing(session: Session, lot: bytes) -> RecallProgress:
     """Return who holds or sold packs of a lot, and who has responded to its recall.
 
     Raises Refused `supply.unknown`.
@@ -106,7 +106,9 @@ async def standing(session: Session, lot: bytes) -> Standing:
             sold[party.who] += count
     answers = await _answers(session, lot)
     everybody = sorted({*here, *sold, *answers})
-    return Standing(lot, known, [Holder(who, here[who], sold[who], answers.get(who)) for who in everybody])
+    return RecallProgress(
+        lot, known, [Holder(who, here[who], sold[who], answers.get(who)) for who in everybody]
+    )
 
 
 async def _counted(session: Session, lot: bytes, known: contract.Lot) -> Counter[Party]:

@@ -49,14 +49,14 @@ async def nobody() -> ReachableInstitutions:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class NetworkMatchResult:
     """The matched patient or None, with warnings for the requester."""
 
     patient: bytes | None = None
     notes: tuple[str, ...] = ()
 
 
-async def find_others(patient: Mapping[str, Any], session: Session, members: Members) -> Answer:
+async def find_others(patient: Mapping[str, Any], session: Session, members: Members) -> NetworkMatchResult:
     """Find a patient by the identifiers of a valid Patient. Raises Refused `patients.*`, `genesis.wrong_network`."""
     numbers = []
     for one in parts(patient.get("identifier")):
@@ -81,9 +81,13 @@ async def find_others(patient: Mapping[str, Any], session: Session, members: Mem
         if answer.faults or asked.silent:
             notes[MISSING] = None
     if len(found) == 1:
-        return Answer(found.pop(), (COMPARE, *notes))
-    return Answer(None, (*([SEVERAL] if found else []), *notes))
+        return NetworkMatchResult(found.pop(), (COMPARE, *notes))
+    return NetworkMatchResult(None, (*([SEVERAL] if found else []), *notes))
 
 
-def _shown(found: Shown) -> Answer:
-    return Answer(found.patient) if found.verified else Answer(None, (f"{NOT_SHOWN} {found.why}.",))
+def _shown(found: Shown) -> NetworkMatchResult:
+    return (
+        NetworkMatchResult(found.patient)
+        if found.verified
+        else NetworkMatchResult(None, (f"{NOT_SHOWN} {found.why}.",))
+    )

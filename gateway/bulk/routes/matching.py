@@ -17,7 +17,7 @@ from aiohttp import web
 
 from consilium.gateway.bulk.match.identifier_input import with_systems
 from consilium.gateway.bulk.match.local_match import find_own
-from consilium.gateway.bulk.match.network_match import Answer, Members, find_others
+from consilium.gateway.bulk.match.network_match import Members, NetworkMatchResult, find_others
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.core.capability import DeclaredCapabilities
@@ -61,16 +61,18 @@ def routes(parts: RouteDependencies, members: Members, tries_max: int = TRIES_MA
             )
         patient = with_systems(patient, parts.systems)
         own = await asyncio.to_thread(find_own, patient, parts.known, parts.systems)
-        found = Answer(own) if own is not None else await find_others(patient, asker.session, members)
+        found = (
+            NetworkMatchResult(own) if own is not None else await find_others(patient, asker.session, members)
+        )
         if asker.patient not in (None, found.patient):
-            found = Answer()
+            found = NetworkMatchResult()
         _log.info("gateway.matched", asker=asker.session.identity.hex(), found=found.patient is not None)
         return await fhir_response(request, _bundle(request, found))
 
     return [web.post(f"{ROOT}/Patient/$match", match)]
 
 
-def _bundle(request: web.Request, found: Answer) -> dict[str, Any]:
+def _bundle(request: web.Request, found: NetworkMatchResult) -> dict[str, Any]:
     entries: list[dict[str, Any]] = []
     if found.patient is not None:
         entry = bundle_entry(placeholder_patient(found.patient), base_of(request))

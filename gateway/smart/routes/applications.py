@@ -24,7 +24,7 @@ from consilium.gateway.smart.error_descriptions import sanitise_description
 from consilium.gateway.smart.keysets import Fetcher, key_set
 from consilium.gateway.smart.launches import ENDPOINT as LAUNCH
 from consilium.gateway.smart.logins import require_plain
-from consilium.gateway.smart.oauth import Answer, Request
+from consilium.gateway.smart.oauth import OAuthResponse, Request
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response
 from consilium.gateway.smart.server import Server
@@ -79,14 +79,14 @@ class Applications:
 
         return answer
 
-    async def _answer(self, name: str, request: web.Request) -> Answer:
+    async def _answer(self, name: str, request: web.Request) -> OAuthResponse:
         data = parameters(await request.post())
         require_plain(data)
         client, kid = _who(data)
         wait_s = math.ceil(self._tokens.take((request.remote, client)))
         if wait_s:
             told = f"The limit is {TOKENS_PER_MINUTE_MAX} requests a minute. Try again later."
-            return Answer(
+            return OAuthResponse(
                 429,
                 {"error": "temporarily_unavailable", "error_description": told},
                 ((hdrs.RETRY_AFTER, str(wait_s)),),
@@ -102,7 +102,7 @@ class Applications:
         ends = self._whose(data.get("token", "")) if name == REVOCATION else None
         async with self._turn:
             if name == TOKEN:
-                answer: Answer = await asyncio.to_thread(self._server.create_token_response, asked)
+                answer: OAuthResponse = await asyncio.to_thread(self._server.create_token_response, asked)
             else:
                 answer = await asyncio.to_thread(self._server.create_endpoint_response, name, asked)
         if ends is not None:

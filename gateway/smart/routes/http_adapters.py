@@ -9,7 +9,7 @@ from aiohttp import web
 from authlib.oauth2.rfc6749 import InvalidRequestError
 
 from consilium.gateway.rest.values import private_json_response
-from consilium.gateway.smart.oauth import Answer
+from consilium.gateway.smart.oauth import OAuthResponse
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -24,7 +24,7 @@ def parameters(found: Any) -> dict[str, str]:
     return data
 
 
-def to_http_response(answer: Answer) -> web.Response:
+def to_http_response(answer: OAuthResponse) -> web.Response:
     """Convert an authorisation server response to an HTTP response."""
     if isinstance(answer.body, str):
         return web.Response(status=answer.status, text=answer.body, headers=dict(answer.headers))

@@ -18,7 +18,7 @@ from consilium.gateway.rest.values import private_json_response
 from consilium.gateway.smart import demo, pages
 from consilium.gateway.smart.error_descriptions import sanitise_description, sentence_of
 from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, PatientPrompt
-from consilium.gateway.smart.oauth import Answer
+from consilium.gateway.smart.oauth import OAuthResponse
 from consilium.gateway.smart.routes.http_adapters import Handler, parameters, to_http_response
 from consilium.gateway.smart.server import Server
 from consilium.ledger.errors import Refused
@@ -100,7 +100,7 @@ class _Browsers:
         )
 
 
-def _next(found: Answer | PatientPrompt) -> web.Response:
+def _next(found: OAuthResponse | PatientPrompt) -> web.Response:
     if isinstance(found, PatientPrompt):
         return pages.patient_selection_page(found.application, found.choice, found.wrong)
     return to_http_response(found)

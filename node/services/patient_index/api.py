@@ -11,7 +11,7 @@ from typing import NamedTuple, Protocol
 
 from consilium.client.crypto.release import Partial
 from consilium.client.rpc.patients import Agreed
-from consilium.node.services.patient_index.directory import Line
+from consilium.node.services.patient_index.directory import LookupLogEntry
 
 
 class SignedLookup(NamedTuple):
@@ -56,7 +56,7 @@ class PatientDiscovery(Protocol):
         """Remove all of a patient's identifiers from the index. Only the node's institution may call this."""
         ...
 
-    async def seen(self, question: SignedLookup) -> tuple[int, list[Line]]:
+    async def seen(self, question: SignedLookup) -> tuple[int, list[LookupLogEntry]]:
         """Return how many identifiers the requesting patient has in the index, and who looked them up."""
         ...
 

@@ -43,7 +43,7 @@ CREATE INDEX IF NOT EXISTS question_patient ON question (patient, at_ms);
 """
 
 
-class Line(NamedTuple):
+class LookupLogEntry(NamedTuple):
     """A log entry for a lookup that matched a patient."""
 
     at_ms: int
@@ -99,14 +99,14 @@ class Directory:
                 table.execute("UPDATE question SET patient = ? WHERE digest = ?", (found[0], digest))
         return None if found is None else (found[0], found[1])
 
-    def lines(self, patient: bytes) -> list[Line]:
+    def lines(self, patient: bytes) -> list[LookupLogEntry]:
         """Return the lookups that matched the patient, newest first."""
         with self._open() as table:
             rows = table.execute(
                 "SELECT at_ms, institution, asker FROM question WHERE patient = ? ORDER BY at_ms DESC LIMIT ?",
                 (patient, LINES_MAX),
             )
-            return [Line(*row) for row in rows]
+            return [LookupLogEntry(*row) for row in rows]
 
     def numbers(self, patient: bytes) -> int:
         """Return how many identifiers the patient has in the index."""

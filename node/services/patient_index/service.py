@@ -29,7 +29,7 @@ from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.services.patient_index.api import SignedLookup
-from consilium.node.services.patient_index.directory import Directory, Line
+from consilium.node.services.patient_index.directory import Directory, LookupLogEntry
 from consilium.node.services.patient_index.key_file import read_deals, write_deals
 from consilium.runtime.clock import NodeClock
 
@@ -107,7 +107,7 @@ class PatientIndexService:
         self._own()
         return await asyncio.to_thread(self._directory.forget, patient)
 
-    async def seen(self, question: SignedLookup) -> tuple[int, list[Line]]:
+    async def seen(self, question: SignedLookup) -> tuple[int, list[LookupLogEntry]]:
         """See `PatientDiscovery`."""
         self._require(question, "patients.seen", b"")
         return await asyncio.to_thread(self._seen, question.asker)
@@ -219,7 +219,7 @@ class PatientIndexService:
             )
         self._directory.register(patient, locator, sealed, agreed, self._clock())
 
-    def _seen(self, patient: bytes) -> tuple[int, list[Line]]:
+    def _seen(self, patient: bytes) -> tuple[int, list[LookupLogEntry]]:
         return self._directory.numbers(patient), self._directory.lines(patient)
 
     def _ask(self, question: SignedLookup, method: str, payload: bytes) -> tuple[bytes, bytes]:

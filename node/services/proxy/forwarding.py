@@ -38,7 +38,7 @@ ASKED_AT_ONCE: Final = 4
 TRIED_MAX: Final = 2
 """The number of validators that are tried as intermediaries."""
 
-Answer = Callable[[bytes], Awaitable[bytes | None]]
+CallHandler = Callable[[bytes], Awaitable[bytes | None]]
 
 
 class InstitutionCalls:
@@ -52,7 +52,7 @@ class InstitutionCalls:
         self,
         key: bytes,
         own: bytes | None,
-        answer: Answer,
+        answer: CallHandler,
         peers: Peers,
         about: Callable[[bytes], str],
         validators: Callable[[], Sequence[Validator]],

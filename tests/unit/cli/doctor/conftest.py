@@ -20,7 +20,7 @@ from consilium.cli.doctor.examination import examine
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding
 from consilium.cli.doctor.machine import Machine
-from consilium.cli.doctor.peer_probe import Answer, call
+from consilium.cli.doctor.peer_probe import PeerProbeResult, call
 from consilium.config.loader import Config
 from consilium.config.sections import Peer
 from consilium.node.stores.space import Space
@@ -31,15 +31,17 @@ QUICK_DISK = 1.0
 MANY_FILES = (65_536, 65_536)
 
 
-async def call_here(key: Any, chain_id: bytes, peers: Sequence[Peer], clock_ms: Any) -> list[Answer]:
+async def call_here(key: Any, chain_id: bytes, peers: Sequence[Peer], clock_ms: Any) -> list[PeerProbeResult]:
     """Nobody beyond this machine is called by a test."""
     assert {one.host for one in peers} <= {"127.0.0.1"}
     return await call(key, chain_id, peers, clock_ms)
 
 
-async def call_nobody(key: Any, chain_id: bytes, peers: Sequence[Peer], clock_ms: Any) -> list[Answer]:
+async def call_nobody(
+    key: Any, chain_id: bytes, peers: Sequence[Peer], clock_ms: Any
+) -> list[PeerProbeResult]:
     """As if nobody answered."""
-    return [Answer(one, "p2p.dial_failed", {"error": "timeout"}) for one in peers]
+    return [PeerProbeResult(one, "p2p.dial_failed", {"error": "timeout"}) for one in peers]
 
 
 @dataclass

@@ -16,7 +16,7 @@ from consilium.gateway.connector import http_client
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.sync_loop import SyncLoop
 from consilium.gateway.connector.wiring import open_connector
-from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch, Standing
+from consilium.ingest.queue.api import AcceptedBatch, IngestionBatch, QueuedBatchStatus
 from consilium.ledger.errors import Refused
 from tests.hospital_server import Hospital, running
 
@@ -60,9 +60,9 @@ class KeepingRoad:
         if key not in self.deliveries:
             return None
         if key in self.undecided:
-            return AcceptedBatch(key, (), Standing.PENDING)
+            return AcceptedBatch(key, (), QueuedBatchStatus.PENDING)
         is_refused = any(one.reference in self.refused_later for one in self.deliveries[key].changes)
-        standing = Standing.REFUSED if is_refused else Standing.ANCHORED
+        standing = QueuedBatchStatus.REFUSED if is_refused else QueuedBatchStatus.ANCHORED
         return AcceptedBatch(key, (), standing, code="records.other_custodian" if is_refused else "")
 
     async def settled(self, key: bytes) -> AcceptedBatch | None:

@@ -8,7 +8,7 @@ import pytest
 
 from consilium.gateway.mllp.frames import Frame
 from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.message_store import Standing
+from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from tests.unit.gateway.mllp.road import FakeRoad
 
@@ -18,7 +18,7 @@ class Desk:
 
     def __init__(self, folder) -> None:
         self.road = FakeRoad()
-        self.standing = Standing(folder / "messages.sqlite")
+        self.standing = ActiveRecordStore(folder / "messages.sqlite")
         self.claims = []
         clock = itertools.count(1_750_000_000_000, 1_000)
         self.taking = MessageHandler(

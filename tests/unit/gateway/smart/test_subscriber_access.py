@@ -10,7 +10,7 @@ import pytest
 from consilium.gateway.core.subscribers import Subscriber
 from consilium.gateway.smart.clients import Client, Clients
 from consilium.gateway.smart.store import ACCESS, Grant, Store
-from consilium.gateway.smart.subscriber_access import Standing
+from consilium.gateway.smart.subscriber_access import SubscriberAccess
 from consilium.ledger.errors import Refused
 
 LEE, ADA = b"L" * 16, b"A" * 16
@@ -31,7 +31,7 @@ class FakeShifts:
 async def test_a_person_stands_while_logged_in(tmp_path: Path) -> None:
     clients, store, shifts = Clients(tmp_path), Store(tmp_path, lambda: 0), FakeShifts()
     clients.add(Client("app", "App", redirects=("https://app.example/back",)))
-    standing = Standing(clients, store, shifts)  # type: ignore[arg-type]
+    standing = SubscriberAccess(clients, store, shifts)  # type: ignore[arg-type]
     grant = Grant(b"grant", "app", LEE, "patient/Observation.rs", ADA, 1_000, subject="lee")
     store.add_tokens(grant, {ACCESS: ("token", grant.scope, 1_000)}, None)
     who = Subscriber(LEE, standing.client_of("token"), ADA, "TREAT")
@@ -56,7 +56,7 @@ async def test_a_person_stands_while_logged_in(tmp_path: Path) -> None:
 async def test_a_service_stands_while_it_is_registered(tmp_path: Path) -> None:
     clients, store = Clients(tmp_path), Store(tmp_path, lambda: 0)
     clients.add(Client("night", "Night", scope="system/*.rs", jwks=KEYS, answers=LEE.hex()))
-    standing = Standing(clients, store, FakeShifts())  # type: ignore[arg-type]
+    standing = SubscriberAccess(clients, store, FakeShifts())  # type: ignore[arg-type]
     who = Subscriber(LEE, "night")
     assert await standing.again(who)
     assert not standing.stands(Subscriber(ADA, "night"))

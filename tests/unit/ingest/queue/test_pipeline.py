@@ -23,7 +23,7 @@ from consilium.gateway.mllp import message_store as messages
 from consilium.gateway.mllp.handler import SOURCE as SOURCE_OF_MESSAGES
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
 from consilium.ingest.queue import wiring
-from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, Standing
+from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.database import INBOX_FILE
 from consilium.ingest.queue.erasure import clear_erased
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
@@ -81,7 +81,7 @@ class Hospital:
 
     async def bring(self, *changes: Change, source: str = SOURCE) -> AcceptedBatch:
         found = await self.settled(await self.road.take(delivery(*changes, source=source)))
-        assert found.standing is Standing.ANCHORED, found
+        assert found.standing is QueuedBatchStatus.ANCHORED, found
         await self.care.tick()
         return found
 
@@ -198,12 +198,12 @@ async def test_a_patient_of_whom_nothing_came_is_named(opened: Opened) -> None:
 async def test_what_was_accepted_is_recorded_after_a_restart(opened: Opened) -> None:
     async with opened(records=False) as hospital:
         taken = await hospital.road.take(delivery(ADA, Change("Observation/7", pulse(61))))
-        assert taken.standing is Standing.PENDING
+        assert taken.standing is QueuedBatchStatus.PENDING
         kept = await hospital.road.find(taken.records[1])
         assert kept is not None
         assert kept.resource == pulse(61)
     async with opened() as hospital:
-        assert (await hospital.settled(taken)).standing is Standing.ANCHORED
+        assert (await hospital.settled(taken)).standing is QueuedBatchStatus.ANCHORED
 
 
 async def test_many_small_deliveries_become_few_transactions(opened: Opened) -> None:
@@ -213,7 +213,7 @@ async def test_many_small_deliveries_become_few_transactions(opened: Opened) -> 
         brought = [delivery(Change(f"Observation/{one}", pulse(one, str(one)))) for one in range(60)]
         taken = await asyncio.gather(*map(hospital.road.take, brought))
         for one in taken:
-            assert (await hospital.settled(one)).standing is Standing.ANCHORED
+            assert (await hospital.settled(one)).standing is QueuedBatchStatus.ANCHORED
         assert hospital.care.rpc.calls.count("submit") - before <= 6
         await hospital.care.tick()
         lines = await hospital.lines(taken[0].records[0])
@@ -292,7 +292,7 @@ async def test_of_an_erased_patient_nothing_waits_and_nothing_comes(opened: Open
         assert (await hospital.road.take(delivery(Change("Patient/1", None)))).records == (None,)
         async with background_recording(hospital.road):
             settled = await hospital.settled(waits)
-            assert (settled.standing, settled.code) == (Standing.REFUSED, "erasure.erased")
+            assert (settled.standing, settled.code) == (QueuedBatchStatus.REFUSED, "erasure.erased")
             await hospital.bring(Change("Observation/10", pulse(64, "10", "Patient/2")))
         assert len(await hospital.lines(waits.records[1])) == 3
     with closing(sqlite3.connect(hospital.folder / INBOX_FILE)) as table:
@@ -307,7 +307,9 @@ async def test_who_is_unlinked_leaves_no_trace_and_does_not_come_back_alone(open
         await hospital.bring(Change("Patient/1", patient(active=True)), source=SOURCE_OF_MESSAGES)
         config = load_config(hospital.folder / "consilium.toml")
         (config.data_dir / FOLDER).mkdir()
-        with closing(messages.Standing(config.data_dir / FOLDER / messages.STANDING_FILE)) as standing:
+        with closing(
+            messages.ActiveRecordStore(config.data_dir / FOLDER / messages.STANDING_FILE)
+        ) as standing:
             for who in ("Patient/1", "Patient/2"):
                 standing.describe(who, read_traits({}, bytes(SALT_BYTES)))
             done = unlink(config, hospital.care.north.wallet, kept.patient)

@@ -12,7 +12,7 @@ from consilium.contracts.kernel.classes import HIV
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue import pipeline
-from consilium.ingest.queue.api import Change, IngestionBatch, Standing
+from consilium.ingest.queue.api import Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.inbox import Inbox, Run
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.validation.conditions import Condition
@@ -59,7 +59,7 @@ async def cut_off(opened, monkeypatch, where=None):
 
 async def chart(hospital, last, first):
     """How many records there are once `last` is recorded, and how many of them nothing has replaced."""
-    assert (await hospital.settled(last)).standing is Standing.ANCHORED
+    assert (await hospital.settled(last)).standing is QueuedBatchStatus.ANCHORED
     await hospital.care.tick()
     lines = await hospital.lines(first.records[0])
     return len(lines), sum(one.later is None for one in lines)
@@ -164,7 +164,7 @@ async def test_a_refused_share_neither_doubles_nor_loses_the_others(opened, monk
             await cut_off(opened, monkeypatch)
     async with opened() as hospital:
         assert await chart(hospital, last, first) == (5, 4)
-        assert (await hospital.settled(refused)).standing is Standing.REFUSED
+        assert (await hospital.settled(refused)).standing is QueuedBatchStatus.REFUSED
 
 
 async def test_nothing_is_recorded_before_what_another_process_recorded_is_certified(opened, monkeypatch):
@@ -188,7 +188,7 @@ async def test_nothing_is_recorded_before_what_another_process_recorded_is_certi
     async with opened() as hospital, asyncio.timeout(60):
         last = await take(hospital, gone("7"))
         await asked.wait()
-        assert (await hospital.road.standing(last.key)).standing is Standing.PENDING
+        assert (await hospital.road.standing(last.key)).standing is QueuedBatchStatus.PENDING
         certified.set()
         assert await chart(hospital, last, first) == (3, 2)
 

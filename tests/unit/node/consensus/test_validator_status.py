@@ -6,16 +6,16 @@ from types import SimpleNamespace
 from typing import Any
 
 from consilium.contracts.network.ballot import AddValidator, RemoveValidator
-from consilium.node.consensus.validator_status import Standing
+from consilium.node.consensus.validator_status import ValidatorStatusTracker
 from consilium.testkit import contracts as w
 from tests.unit.contracts.network.test_governance import NEW_NODE, A, B, C, Council, D
 
 
-def of(council: Council, key: bytes, *, validates: bool = True) -> Standing:
+def of(council: Council, key: bytes, *, validates: bool = True) -> ValidatorStatusTracker:
     tip = SimpleNamespace(time_ms=council.time_ms)
     context = SimpleNamespace(validators=council.validators)
     executor: Any = SimpleNamespace(store=SimpleNamespace(state=council.state, tip=tip), context=context)
-    found = Standing(key, executor, validates=validates)
+    found = ValidatorStatusTracker(key, executor, validates=validates)
     found.look()
     return found
 
