@@ -83,7 +83,7 @@ class InvalidMarker(Exception):
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Return 1 if a marker is invalid, or if `--check` finds an outdated file."""
+    """Regenerate the documentation. Return 1 if a marker is invalid, or if `--check` finds an outdated file."""
     parser = argparse.ArgumentParser(prog="scripts/docs", description=__doc__.splitlines()[0])
     parser.add_argument("--check", action="store_true", help="report outdated files without changing them")
     options = parser.parse_args(arguments)

@@ -30,7 +30,10 @@ LENGTH_BITS: Final = 11
 
 
 class BucketRing:
-    """A single-threaded ring buffer of buckets. It allocates nothing until the first write, and must be closed."""
+    """An on-disk cache of state trie buckets (leaf nodes) that overwrites its oldest entries when it is full.
+
+    It is not thread-safe. It allocates nothing until the first write, and the caller must close it.
+    """
 
     def __init__(self, folder: Path, bytes_max: int = RING_BYTES_MAX) -> None:
         self._folder = folder
@@ -40,7 +43,7 @@ class BucketRing:
         self._end = self._size = 0
 
     def get(self, place: bytes) -> bytes | None:
-        """Return the unverified cached bucket for a position, or None."""
+        """Return the cached bucket for a trie position, or None. The caller must verify its hash."""
         if self._file is None or not (entry := self._index[int.from_bytes(place) % PLACES]):
             return None
         try:
@@ -49,7 +52,7 @@ class BucketRing:
             return None
 
     def put_all(self, buckets: Mapping[bytes, bytes]) -> None:
-        """Cache buckets by position, overwriting the oldest."""
+        """Cache buckets by trie position, overwriting the oldest entries."""
         try:
             at = self._append(b"".join(buckets.values()))
         except OSError:

@@ -28,7 +28,7 @@ class GenerationCache:
         self._young_bytes = 0
 
     def get(self, key: bytes, missing: bytes) -> bytes | None:
-        """The cached value, or `missing` itself."""
+        """Return the cached value, or the sentinel `missing` if the key is not cached."""
         value = self.young.get(key, missing)
         if value is not missing:
             return value
@@ -38,7 +38,7 @@ class GenerationCache:
         return value
 
     def put(self, key: bytes, value: bytes | None) -> None:
-        """Remember a value, in place of an earlier one."""
+        """Cache a value, replacing any earlier one."""
         replaced = self.young.get(key, key)
         if replaced is key:
             self._young_bytes += len(key) + ENTRY_OVERHEAD_BYTES

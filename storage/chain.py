@@ -61,8 +61,8 @@ class ChainStore:
     ) -> None:
         """Open a store that `create_chain` made.
 
-        Raises Refused: `store.newer_format`, `store.older_format`, `store.wrong_chain`, and `store.corrupt` where
-        the tip does not fit the blocks and the state below it.
+        Raises Refused `store.newer_format`, `store.older_format`, `store.wrong_chain`, or `store.corrupt` if the
+        tip does not match the stored blocks and state.
         """
         self._store = store
         self.chain_id = chain_id
@@ -91,7 +91,10 @@ class ChainStore:
     # ---- writing
 
     def prepare(self, outcome: Outcome) -> TrieUpdate:
-        """Compute an outcome's update to the state trie at the tip, to pass to `commit` or discard."""
+        """Compute how a block's execution result changes the state trie, without writing anything.
+
+        The caller passes the update to `commit` or discards it.
+        """
         with self._applying:
             return self._state.prepare(outcome.changes)
 
@@ -158,7 +161,7 @@ class ChainStore:
 
     @property
     def lowest_whole(self) -> int:
-        """The lowest height above genesis whose batches and receipts are kept."""
+        """The lowest height above genesis whose batches and receipts have not been pruned."""
         return self._lowest
 
     @property
@@ -184,13 +187,16 @@ class ChainStore:
         return self.block(height).header
 
     def certificate(self, height: int) -> CommitCertificate | None:
-        """The commit certificate; None for genesis. Raises Refused `chain.unknown_height`, `chain.height_pruned`."""
+        """Return a block's commit certificate, or None for genesis.
+
+        Raises Refused `chain.unknown_height`, `chain.height_pruned`.
+        """
         if height == 0:
             return None
         return _stored(self._at(schema.CERTIFICATE, height), CommitCertificate, CERTIFICATE_BYTES_MAX)
 
     def batches(self, height: int) -> list[bytes]:
-        """The block's signed batches, in its order, as bytes.
+        """Return a block's encoded, signed batches in block order.
 
         Raises Refused `chain.unknown_height`, `chain.height_pruned`.
         """
@@ -202,12 +208,12 @@ class ChainStore:
         return found
 
     def batch(self, digest: bytes) -> bytes | None:
-        """A committed batch by its digest."""
+        """Return the committed batch with this digest, or None if it is unknown or pruned."""
         place = self._store.get(schema.BATCH_PLACE + digest)
         return None if place is None else self._store.get(schema.BATCH + place)
 
     def leaves(self, height: int) -> list[bytes]:
-        """The encoded receipt leaves of the block's execution.
+        """Return the encoded receipt leaves that a block's execution produced.
 
         Raises Refused `chain.unknown_height`, `chain.height_pruned`.
         """
@@ -222,7 +228,7 @@ class ChainStore:
         return seen_in(schema.at_height(schema.SEEN, height), self._at(schema.SEEN, height))
 
     def height_of(self, block_hash: bytes) -> int | None:
-        """The height of a committed block."""
+        """Return the height of the committed block with this hash, or None."""
         raw = self._store.get(schema.HEIGHT_OF + block_hash)
         return None if raw is None else int.from_bytes(raw, "big")
 
@@ -242,7 +248,7 @@ class ChainStore:
             yield seen
 
     def validators(self, validators_hash: bytes) -> ValidatorSet:
-        """A validator set that a header of this chain named. Raises InvariantBroken for another."""
+        """Return the validator set with this hash. Raises InvariantBroken if the store does not have it."""
         known = self._validators
         if known is not None and known.hash == validators_hash:
             return known
@@ -278,31 +284,35 @@ class ChainStore:
 
     @property
     def certified_state(self) -> StateAt:
-        """State whose root the newest header certifies."""
+        """The state at the height before the tip, whose root the newest header certifies."""
         return self.state_at(max(0, self.tip.height - 1))
 
     def state_at(self, height: int) -> StateAt:
-        """State after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
+        """Return a reader for the state after a height.
+
+        Raises Refused `chain.height_pruned`, `chain.unknown_height`.
+        """
         return self._state.at(height)
 
     def prove(self, key: bytes, height: int) -> tuple[bytes | None, TrieProof]:
-        """Return a key's value after a height, or None, with its proof against the state root in the header at `height
-        + 1`. Raises Refused `chain.height_pruned`, `chain.unknown_height`.
+        """Return a key's value after a height, or None, with its proof against the next header's state root.
+
+        Raises Refused `chain.height_pruned`, `chain.unknown_height`.
         """
         return self._state.prove(key, height)
 
     def state_rows(
         self, after: bytes = b"", limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes, bytes]]:
-        """(key hash, key, value) after the tip, in the trie's order, above the hash `after`."""
+        """Yield the current state as (key hash, key, value) in key hash order, starting after the hash `after`."""
         return self._state.rows(after, limit)
 
     # ---- reading events
 
     def events(self, after: Place, limit: int) -> list[tuple[Place, Event]]:
-        """Events after a cursor, in order. `Place(height, -1)` is before every event of that height.
+        """Return the events after a cursor, in order. `Place(height, -1)` precedes every event of that height.
 
-        Raises Refused `chain.before_snapshot` for what came before `base`: an answer would not be complete.
+        Raises Refused `chain.before_snapshot` if the range includes events up to `base`, which this store lacks.
         """
         self._check_after_base(after)
         return read_events(self._store, after, limit)
@@ -413,9 +423,9 @@ class ChainStore:
 
 
 def create_chain(store: KeyValue, block: Block, outcome: Outcome, validators: ValidatorSet) -> Tip:
-    """Write the genesis block and its outcome into an empty store; `validators` vote at heights 1 and 2.
+    """Write the genesis block and its outcome into an empty store. `validators` vote at heights 1 and 2.
 
-    Raises Refused `store.exists` where the store has anything in it.
+    Raises Refused `store.exists` if the store is not empty.
     """
     if next(iter(store.iterate(b"", limit=1)), None) is not None:
         raise Refused("store.exists", "the store is not empty")
@@ -430,7 +440,7 @@ def create_chain(store: KeyValue, block: Block, outcome: Outcome, validators: Va
 
 
 def _stored(raw: bytes, kind: type[_T], bytes_max: int) -> _T:
-    """Decode what this node wrote."""
+    """Decode a value from the store. Raises InvariantBroken if it is corrupt."""
     try:
         return codec.decode(raw, kind, bytes_max)
     except Refused as refusal:

@@ -1,4 +1,4 @@
-"""Track the trie's dirty branches and schedule their writes.
+"""Track the state trie's dirty branches (changed in memory but not yet written), and schedule their writes.
 
 A branch's position assigns it to one of TURNS groups, which are written in rotation by height. Recovery replays
 only the last BRANCH_HEIGHTS_MAX heights, so every version must use the same assignment, or a branch could stay
@@ -26,14 +26,17 @@ Branches = Mapping[bytes, bytes | None]
 
 
 class DirtySnapshot(NamedTuple):
-    """The dirty branches at a height."""
+    """A copy of the trie branches that were changed but not yet written at a height."""
 
     height: int
     branches: Branches
 
 
 class DirtyBranches:
-    """The dirty branches, grouped by their write turn. One thread commits, and any may call `copy`."""
+    """A write-back buffer of changed state trie branches, divided into groups that are flushed in rotation.
+
+    Only one thread may commit, but any thread may call `copy`.
+    """
 
     def __init__(self, heights: int, found: DirtySnapshot) -> None:
         """No branch stays dirty for more than `heights` heights."""
@@ -45,11 +48,14 @@ class DirtyBranches:
         self._add(found.branches)
 
     def get(self, place: bytes, missing: bytes) -> bytes | None:
-        """Return the dirty branch at a position, or `missing`."""
+        """Return the unwritten branch at a trie position, or the sentinel `missing` if there is none."""
         return self._groups[self._turn_of(place)].get(place, missing)
 
     def due(self, height: int, changed: Branches) -> Branches:
-        """Return the branches to write at this height, given its changes."""
+        """Return the trie branches to flush to disk at this height.
+
+        `changed` holds the branches that its block changed.
+        """
         due: dict[bytes, bytes | None] = {}
         if turns := self._turns_at(height, changed):
             for turn in turns:

@@ -60,7 +60,7 @@ def event_writes(height: int, events: Sequence[Event]) -> list[Write]:
 
 
 def read_events(store: KeyValueReader, after: Place, limit: int) -> list[tuple[Place, Event]]:
-    """Events after a cursor, in order. `Place(height, -1)` is before every event of that height."""
+    """Return the events after a cursor, in order. `Place(height, -1)` precedes every event of that height."""
     following = _following(after)
     start = schema.event_key(following.height, following.index - following.index % EVENTS_PER_ROW)
     found: list[tuple[Place, Event]] = []

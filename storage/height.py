@@ -87,6 +87,6 @@ def place_in(raw: bytes) -> Place:
 
 
 def seen_in(key: bytes, row: bytes) -> SeenAt:
-    """Read back a row of SEEN."""
+    """Decode a `schema.SEEN` row, which holds a block's time and transaction ids."""
     ids = tuple(row[at : at + 32] for at in range(8, len(row), 32))
     return SeenAt(schema.height_in(key), int.from_bytes(row[:8], "big"), ids)

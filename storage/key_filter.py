@@ -23,7 +23,7 @@ WORD_BYTES: Final = 8
 Both halves keep all bits, so after eight doublings the false positive rate is one in a hundred.
 """
 EVERYTHING: Final = b"\xff" * 33
-"""Above every hash of a key."""
+"""A sentinel that sorts after every key hash."""
 
 _LOW: Final = tuple(1 << (byte & 15) | 1 << 16 + (byte >> 4) for byte in range(256))
 _HIGH: Final = tuple(bits << 32 for bits in _LOW)

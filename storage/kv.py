@@ -17,28 +17,28 @@ from typing import Protocol
 from consilium.ledger.errors import InvariantBroken
 
 Write = tuple[bytes, bytes | None]
-"""A key and its value; None deletes."""
+"""A key and its new value. A value of None deletes the key."""
 
 
 class KeyValueReader(Protocol):
     """Read access to a store or a snapshot. A failed read raises InvariantBroken."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value under `key`, or None."""
+        """Return the value of `key`, or None."""
         ...
 
     def iterate(
         self, prefix: bytes, *, start: bytes | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Keys under `prefix` and their values, in order of keys, at most `limit` of them.
+        """Yield up to `limit` (key, value) pairs whose keys start with `prefix`, in key order.
 
-        `start` is a whole key, inclusive: the least one wanted, or with `reverse` the greatest.
+        `start` is a complete key and an inclusive bound: the lower bound, or with `reverse` the upper bound.
         """
         ...
 
 
 class Snapshot(KeyValueReader, Protocol):
-    """The store as it was when the snapshot was taken, until it is closed. A context manager."""
+    """A read-only view of the store at one moment. Close it, or use it as a context manager."""
 
     def close(self) -> None:
         """Release the snapshot."""
@@ -97,13 +97,13 @@ def get_without_compaction(reader: KeyValueReader, key: bytes) -> bytes | None:
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
-    """The least key above all keys with this prefix; None when there is none."""
+    """Return the smallest key that sorts after all keys with this prefix, or None if there is no such key."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes((stripped[-1] + 1,)) if stripped else None
 
 
 class _MemoryReader:
-    """Sorted keys over a dict."""
+    """A reader over a dict and a sorted list of its keys."""
 
     __slots__ = ("_keys", "_values")
 
@@ -201,7 +201,7 @@ class MemoryKV(_MemoryReader):
         return True
 
     def crash(self, surviving_writes: int = 0) -> MemoryKV:
-        """The store after a crash: what was synced, and the first `surviving_writes` batches of what was not."""
+        """Simulate a crash: return a store with the synced data and the first `surviving_writes` unsynced batches."""
         values = dict(self._durable)
         _replay(values, self._unsynced[:surviving_writes])
         return MemoryKV(values)

@@ -28,7 +28,7 @@ from consilium.storage.close_guard import CloseGuard, GuardClosed
 from consilium.storage.kv import Write, prefix_end
 
 WRITE_BUFFER_BYTES: Final = 64 * 1024 * 1024
-"""Large: with the default of 4 MB, writers stall for a second while tables are written."""
+"""The write buffer size. With LevelDB's default of 4 MB, writers stall for a second while tables are written."""
 BLOCK_CACHE_BYTES: Final = 32 * 1024 * 1024
 TABLE_FILE_BYTES: Final = 8 * 1024 * 1024
 """The table size, small enough for one table to stay in level 1 (10 MiB).
@@ -151,7 +151,7 @@ class _Handles(dict[int, Any]):
 
 
 class _LevelReader:
-    """Reads from a database or from a snapshot of one: both have the same methods."""
+    """A reader for a LevelDB database or one of its snapshots, which have the same methods."""
 
     __slots__ = ("_gate", "_handles", "_source", "folder")
 
@@ -222,7 +222,7 @@ class _LevelReader:
 
 
 class LevelSnapshot(_LevelReader):
-    """A LevelDB snapshot. Close it: it keeps old values alive."""
+    """A LevelDB snapshot. The caller must close it, because it prevents LevelDB from discarding old values."""
 
     __slots__ = ()
 
@@ -237,7 +237,7 @@ class LevelSnapshot(_LevelReader):
 
 
 class LevelKV(_LevelReader):
-    """A store in a folder of its own. Writes free the GIL: call them from a thread."""
+    """A LevelDB key-value store in its own folder. Writes block and release the GIL, so call them from a thread."""
 
     __slots__ = ("_failed", "_folder_lock", "_write_lock")
 
@@ -333,7 +333,10 @@ class LevelKV(_LevelReader):
         return still and not self._handles and opened == self._handles.opened
 
     def check(self) -> int:
-        """Read everything, verifying every checksum. Returns the number of keys. Raises Refused `store.corrupt`."""
+        """Read the whole store, verify every checksum, and return the number of keys.
+
+        Raises Refused `store.corrupt`.
+        """
         count = 0
         try:
             for _ in self.iterate(b""):

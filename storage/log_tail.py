@@ -19,15 +19,15 @@ from typing import BinaryIO, Final, NamedTuple
 BLOCK_BYTES: Final = 32 * 1024
 PAGE_BYTES: Final = 4_096
 _HEAD: Final = struct.Struct("<IHB")  # masked checksum of type and bytes, their length, type
-_FIRST_PIECE: Final = 2  # it goes on in the next block
-_FIRST: Final = (1, _FIRST_PIECE)  # a whole record is of type 1
+_FIRST_PIECE: Final = 2  # The record continues in the next block.
+_FIRST: Final = (1, _FIRST_PIECE)  # Type 1 is an unfragmented record.
 _REST: Final = (3, 4)
 _MASK_DELTA: Final = 0xA282EAD8
 _POLYNOMIAL: Final = 0x82F63B78
 
 
 class _Fragment(NamedTuple):
-    """A piece of a record, in one block."""
+    """The part of a log record that lies in one block of the log file."""
 
     at: int
     checksum: int
@@ -49,7 +49,10 @@ class _Fragment(NamedTuple):
 
 
 def cut(folder: Path) -> int:
-    """Take unwritten tails off the logs of a closed store. Returns how many bytes. Raises OSError."""
+    """Truncate the unwritten tails of a closed store's logs, and return the number of bytes removed.
+
+    Raises OSError.
+    """
     return sum(_cut(path) for path in sorted(folder.glob("*.log")))
 
 
@@ -121,7 +124,7 @@ def _begins_behind(file: BinaryIO, at: int) -> bool:
 
 
 def _places(block: bytes, at: int) -> Iterator[int]:
-    """Where a record may begin in what is left of a block, by the byte of its type."""
+    """Yield the offsets from `at` onwards at which a record may begin, judging only by the type byte."""
     for kind in _FIRST:
         place = block.find(kind, at + _HEAD.size - 1)
         while place >= 0:
@@ -147,7 +150,7 @@ def _has_hole(fragment: _Fragment) -> bool:
 
 
 def _checksum(content: bytes) -> int:
-    """CRC-32C, masked as LevelDB keeps it."""
+    """Return the CRC-32C checksum in the masked form that LevelDB stores."""
     crc = 0xFFFFFFFF
     for byte in content:
         crc = _TABLE[(crc ^ byte) & 0xFF] ^ (crc >> 8)

@@ -52,7 +52,7 @@ class Kind(NamedTuple):
     steps: Mapping[int, Step]
 
     def leads_from(self, found: int) -> bool:
-        """Whether a store of this format can be brought to the present one."""
+        """Return whether a store in format `found` can be migrated to the current format."""
         return found <= self.format and all(number in self.steps for number in range(found, self.format))
 
 
@@ -110,7 +110,7 @@ def _height_of_tip(store: KeyValueReader) -> int:
 
 
 def _side_by_side(store: KeyValueReader, first: int) -> Iterator[Batch]:
-    """Format 1 had a row for each event, and one for each subject of each event.
+    """Migrate format 1, which had one row per event and one per subject of each event, to packed event rows.
 
     e height:u64 index:u32 -> Event        l subject:16 height:u64 index:u32 -> nothing
     """
@@ -142,7 +142,7 @@ OLD_TIP_FORMAT: Final = 2
 
 
 class OldTip(codec.Wire, frozen=True):
-    """The tip as format 2 had it."""
+    """The chain tip as it was stored in format 2."""
 
     height: codec.Uint
     block_hash: codec.Bytes32
@@ -155,12 +155,12 @@ class OldTip(codec.Wire, frozen=True):
 
 
 def _in_place(store: KeyValueReader, first: int) -> Iterator[Batch]:
-    """Format 2 had a row for each node of the trie, under the height that wrote it.
+    """Migrate format 2, which stored each trie node under the height that wrote it, to one row per branch.
 
     n version:u64 depth:u8 nibbles -> 0x00 pairs, or 0x01 bitmap:u16 hashes:32 versions:u64 sizes:u8 (0: a branch)
     x height:u64 -> what it replaced        R height:u64 -> version:u64 hash:32        T -> OldTip
 
-    Branches are taken over as they are; what led back to earlier heights is not. Memory: 2.3 bytes for each key.
+    Current branches are copied, and the history of earlier heights is deleted. This needs 2.3 bytes of memory per key.
     """
     raw = store.get(schema.TIP)
     if raw is None:
@@ -191,7 +191,7 @@ def _in_place(store: KeyValueReader, first: int) -> Iterator[Batch]:
 
 
 def _taken_over(store: KeyValueReader, prefix: bytes, version: int, writes: list[Write]) -> bool:
-    """Write the branches at a prefix and below it anew. Whether a branch stands there."""
+    """Add writes that convert the format 2 branches at and below a prefix. Return whether its node is a branch."""
     place = node_key(len(prefix), packed(prefix))
     node = store.get(schema.OLD_NODE + version.to_bytes(8, "big") + place)
     count = int.from_bytes(node[1:3], "big").bit_count() if node else 0

@@ -31,7 +31,7 @@ from consilium.runtime.files import names_in, unmounted
 RING_SLOTS: Final = 8
 SLOT_BYTES: Final = 16 * 1024
 NAMED_MAX: Final = 2
-"""How many proposals the votes of one height can name: the last one voted for, and the last one prepared."""
+"""The maximum number of proposals that one height's votes reference: the last voted for and the last prepared."""
 PROPOSAL_SLOTS: Final = NAMED_MAX + 2
 PROPOSAL_BYTES_MAX: Final = 80 * 1024 * 1024
 
@@ -60,11 +60,11 @@ class Promises(Protocol):
         ...
 
     def holds(self, name: bytes) -> bool:
-        """Whether the proposal with this name is kept, so that it need not be written again."""
+        """Return whether the proposal with this name is already stored, so that it need not be written again."""
         ...
 
     def keep(self, name: bytes, proposal: bytes) -> None:
-        """Make a proposal durable under its name (32 bytes), ahead of the votes that will name it."""
+        """Durably store a proposal under its 32-byte name. Call this before saving votes that reference it."""
         ...
 
     def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
@@ -111,9 +111,9 @@ class PromiseStore:
     """
 
     def __init__(self, folder: Path, owner: bytes, *, create: bool = False) -> None:
-        """Open the folder, or with `create` make it.
+        """Open the vote log, or create it if `create` is set.
 
-        Raises Refused: `promise.missing`, `promise.corrupt`, `promise.wrong_key`, `store.exists` (creating),
+        Raises Refused `promise.missing`, `promise.corrupt`, `promise.wrong_key`, `store.exists` (when creating),
         `store.locked`, and the codes of `runtime.disk_errors`.
         """
         if len(owner) != 32:
@@ -196,7 +196,10 @@ class PromiseStore:
         self._descriptors = []
 
     def _write(self, file: int, pieces: Sequence[tuple[bytes, int]]) -> None:
-        """Write pieces at offsets, then sync. A failure is final: what is on the disk is unknown from then on."""
+        """Write (data, offset) pairs and sync.
+
+        After a failure the file's contents are unknown, so all later writes fail.
+        """
         if self._failure is not None:
             raise self._failure  # The node may halt on this error, so it must report the original cause.
         descriptor = self._descriptors[file]
@@ -334,7 +337,7 @@ def _create(folder: Path) -> None:
 
 
 def _open_files(folder: Path) -> list[int]:
-    """Descriptors of the files, votes first, and of the locked folder last."""
+    """Open the files and lock the folder. Return the descriptors, with the vote file first and the folder last."""
     descriptors: list[int] = []
     try:
         for name in _file_names():

@@ -27,7 +27,7 @@ def lowest_kept(store: KeyValueReader) -> int:
 
 
 def base_of(store: KeyValueReader) -> int:
-    """The height of the snapshot that the store began with; 0 where it began with genesis."""
+    """Return the height of the snapshot from which the store was created, or 0 if it started at genesis."""
     raw = store.get(schema.BASE)
     return 0 if raw is None else int.from_bytes(raw, "big")
 
@@ -38,7 +38,10 @@ def lowest_writes(height: int) -> list[Write]:
 
 
 def prune_writes(store: KeyValueReader, block: Block) -> list[Write]:
-    """Return the writes that delete a block's payload."""
+    """Return the writes that prune a block's batches, receipts and transaction id list.
+
+    They also delete its certificate, unless the validator set changes at that height.
+    """
     height = block.height
     writes: list[Write] = [
         (schema.at_height(schema.LEAVES, height), None),

@@ -29,7 +29,7 @@ _ROW_BYTES_MAX: Final = _PLACES_BYTES_MAX + 64
 
 @dataclass(frozen=True, slots=True, order=True)
 class ReleaseKey:
-    """A verdict: the transaction (32 bytes) and operation of its decision, and its index there."""
+    """The id of an access verdict: its transaction id, the operation's index, and its index within that decision."""
 
     transaction: bytes
     operation: int

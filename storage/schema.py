@@ -24,16 +24,12 @@ BRANCH_HEIGHTS_MAX: Final = 64
 
 # ---- the chain's store
 FORMAT: Final = b"F"  # -> STORE_FORMAT:u32
-MIGRATING: Final = (
-    b"m"  # -> format:u32 that is being left + next height:u64; only while storage.migration is at work
-)
-TIP: Final = b"T"  # -> storage.chain.Tip: the last committed height, and all that the next one builds on
+MIGRATING: Final = b"m"  # -> source format:u32 + next height:u64; present only during a migration
+TIP: Final = b"T"  # -> storage.chain.Tip: the last committed height and its roots
 LOWEST: Final = (
-    b"P"  # -> height:u64: the lowest one that is kept whole; missing while all are (storage.pruning)
+    b"P"  # -> height:u64: the lowest unpruned height; absent if nothing is pruned (storage.pruning)
 )
-BASE: Final = (
-    b"g"  # -> height:u64 of the snapshot that this store began with; missing where it began with genesis
-)
+BASE: Final = b"g"  # -> height:u64 of the store's base snapshot; absent if the store started at genesis
 BLOCK: Final = b"b"  # height:u64 -> ledger.block.Block
 BATCH: Final = b"B"  # height:u64 + place in the block:u16 -> ledger.batch.Batch, as it was signed
 BATCH_PLACE: Final = b"d"  # batch digest:32 -> height:u64 + place:u16
@@ -44,14 +40,10 @@ LEAVES: Final = (
 )
 TRANSACTION: Final = b"t"  # transaction id:32 -> height:u64 + index of its receipt leaf:u32
 SEEN: Final = b"i"  # height:u64 -> block time, ms:u64 + ids:32 each
-SET_CHANGE: Final = (
-    b"a"  # height:u64 -> nothing: the header at this height hands over to another validator set
-)
+SET_CHANGE: Final = b"a"  # height:u64 -> nothing: the header at this height announces a new validator set
 VALIDATORS: Final = b"v"  # hash of a validator set:32 -> [ledger.validators.Validator]
 STATE: Final = b"s"  # key hash:32 -> length of the key:u8 + key + value: state after the tip
-ROOT: Final = (
-    b"R"  # height:u64 -> root hash:32 + whether it is a branch:u8, or empty where the state is empty
-)
+ROOT: Final = b"R"  # height:u64 -> root hash:32 + whether it is a branch:u8, or empty if the state is empty
 BRANCH: Final = (
     b"k"  # depth:u8 + packed nibbles -> branch of the trie (ledger.trie_nodes), as of its last write
 )
@@ -65,9 +57,9 @@ EVENT: Final = (
 SUBJECT: Final = b"l"  # subject:16 + height:u64 -> indexes of its events there, u32 each (local index)
 
 # --- snapshot staging (storage.staging); deleted once the store is complete -------------------------------------------
-SYNC_FORMAT: Final = b"f"  # -> STORE_FORMAT:u32 of the program that began it
+SYNC_FORMAT: Final = b"f"  # -> STORE_FORMAT:u32 of the program that started the download
 SYNC_PART: Final = b"y"  # nibbles of a prefix, a byte each -> hash:32 + whether it is a branch:u8 + keys:u64
-SYNC_RUNS: Final = b"Y"  # -> [[lowest height, highest]] of the runs of blocks that are here
+SYNC_RUNS: Final = b"Y"  # -> [[lowest height, highest]] of the downloaded ranges of blocks
 
 CHAIN_KINDS: Final = {
     "blocks": (BLOCK, HEIGHT_OF),
@@ -81,7 +73,7 @@ CHAIN_KINDS: Final = {
 }
 """The key prefixes of the chain store, grouped by the categories in disk usage reports."""
 
-# ---- formats 1 and 2 had these (storage.migration)
+# --- keys of formats 1 and 2 (storage.migration) ----------------------------------------------------------------------
 OLD_NODE: Final = b"n"  # version:u64 + depth:u8 + packed nibbles -> node of the trie
 OLD_STALE: Final = b"x"  # height:u64 -> [node keys] that this height replaced
 
@@ -89,17 +81,17 @@ OLD_STALE: Final = b"x"  # height:u64 -> [node keys] that this height replaced
 VAULT_FORMAT: Final = 1
 ENVELOPE: Final = b"V"  # digest of the envelope:32 -> envelope
 ENVELOPE_SIZE: Final = (
-    b"Z"  # digest:32 -> length:u64 + when it came, ms:u64 + id of its pieces:8, where it has pieces
+    b"Z"  # digest:32 -> length:u64 + time stored, ms:u64 + stream id:8 if it is stored in chunks
 )
-PIECE: Final = b"W"  # id:8 + number:u32 -> a piece of an envelope that came as a stream
-RECEIVING: Final = b"U"  # id:8 -> nothing, or digest:32 + came_ms:u64: pieces that no envelope has yet
+PIECE: Final = b"W"  # stream id:8 + number:u32 -> a chunk of a streamed envelope
+RECEIVING: Final = b"U"  # stream id:8 -> nothing, or digest:32 + came_ms:u64: an unfinished upload
 ANCHORED: Final = b"N"  # digest of an envelope:32 -> id of the record that anchors it on the chain:16
 ANCHORED_IN: Final = (
     b"G"  # compartment:16 + when, ms:u64 + record:16 -> nothing: what a snapshot's state anchored
 )
-ANCHORS_SEEN: Final = b"C"  # -> height:u64 + index:u32: events up to here have been followed
-TOMBSTONE: Final = b"X"  # digest of an erased envelope:32 -> nothing: it does not come back
-DELETED: Final = b"D"  # beginning of deleted keys -> nothing: their bytes may still be in the store's files
+ANCHORS_SEEN: Final = b"C"  # -> height:u64 + index:u32: the last indexed event
+TOMBSTONE: Final = b"X"  # digest of an erased envelope:32 -> nothing: it cannot be stored again
+DELETED: Final = b"D"  # prefix of deleted keys -> nothing: their bytes may still be in the store's files
 ERASURE_OWED: Final = b"A"  # erasure:16 -> nothing: this institution has not attested to it yet
 VAULT_TOTALS: Final = b"S"  # -> envelopes:u64 + their bytes:u64
 LETTER: Final = b"E"  # private data digest:32 -> vault digest:32 + depositor:16 + bytes:u32 + state key
@@ -110,12 +102,12 @@ LETTERS_OF: Final = b"O"  # institution:16 -> private data items:u64 + their byt
 
 # ---- a custodian's store of shares
 SHARES_FORMAT: Final = 1
-SHARE: Final = b"K"  # compartment:16 + epoch:u64 -> share parcel, sealed to the institution's encryption key
+SHARE: Final = b"K"  # compartment:16 + epoch:u64 -> key share, encrypted for the institution
 RELEASED: Final = (
     b"J"  # transaction:32 + operation:u16 + verdict:u16 -> what was released on it (storage.releases)
 )
 OWN_READING: Final = b"L"  # sequence:u64 -> client.readings.LoggedReading
-OWN_READING_OF: Final = b"M"  # patient:16 + number:u64 -> sequence:u64 of the line about this patient
+OWN_READING_OF: Final = b"M"  # patient:16 + number:u64 -> sequence:u64 of the log entry about this patient
 
 
 def at_height(kind: bytes, height: int) -> bytes:
@@ -124,7 +116,7 @@ def at_height(kind: bytes, height: int) -> bytes:
 
 
 def height_in(key: bytes) -> int:
-    """The height in a key made by `at_height`, `batch_key` or `event_key`."""
+    """Return the height in a key from `at_height`, `batch_key` or `event_key`."""
     return int.from_bytes(key[1:9], "big")
 
 
@@ -201,14 +193,15 @@ def state_row(key: bytes, value: bytes) -> bytes:
 
 
 def state_of(row: bytes) -> tuple[bytes, bytes]:
-    """Read back what `state_row` made: key and value."""
+    """Decode the output of `state_row` into a key and a value."""
     return row[1 : 1 + row[0]], row[1 + row[0] :]
 
 
 def check_format(store: KeyValueReader, known: int, key: bytes = FORMAT) -> None:
-    """Refuse a store of another format.
+    """Check that the store's format version is `known`.
 
-    Raises Refused: `store.newer_format`, `store.older_format`, and `store.corrupt` where the number is not there.
+    Raises Refused `store.newer_format`, `store.older_format`, or `store.corrupt` if the version is missing or
+    malformed.
     """
     raw = store.get(key)
     if raw is None or len(raw) != 4:

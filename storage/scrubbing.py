@@ -18,9 +18,10 @@ SCRUB_NOTES_MAX: Final = 100_000
 
 
 def scrub(store: KeyValue, kinds: Sequence[bytes]) -> bool:
-    """Remove data that was recorded as deleted, under these key kinds, from the store's files. This is slow.
+    """Compact the key ranges recorded under `schema.DELETED`, so that their bytes leave the disk. This is slow.
 
-    Return False if a concurrent reader interfered or more was deleted in the meantime.
+    If there are more than SCRUB_KEYS_MAX ranges, compact everything under the key prefixes `kinds` instead. Return
+    False if a concurrent reader interfered or recorded ranges remain.
     """
     notes = [key for key, _ in store.iterate(schema.DELETED, limit=SCRUB_NOTES_MAX)]
     if not notes:

@@ -30,7 +30,7 @@ class StateSnapshot:
     """A thread-safe state snapshot. Reading it after it is closed raises Refused `snapshot.unknown`."""
 
     def __init__(self, snapshot: Snapshot, height: int, root: NodeRef | None, nodes: TrieAt) -> None:
-        """`root` and `nodes` are of the trie as of this height, read from the same snapshot."""
+        """`root` and `nodes` must describe the trie at this height, and come from the same store snapshot."""
         self.height = height
         self._snapshot = snapshot
         self._lock = threading.Lock()

@@ -35,7 +35,7 @@ _runs_decoder = msgspec.msgpack.Decoder(list[tuple[int, int]])
 
 
 class MissingBlock(NamedTuple):
-    """The next block that is missing: its height and hash."""
+    """The height and hash of the next block to download while a node syncs from a snapshot."""
 
     height: int
     hash: bytes
@@ -77,7 +77,7 @@ class Staging:
     # ---- the state
 
     def has_part(self, prefix: bytes, expected: bytes) -> bool:
-        """Whether all rows below a prefix are here already, with this hash."""
+        """Return whether the subtree at a prefix is already downloaded and has the expected hash."""
         row = self._store.get(schema.SYNC_PART + prefix)
         return row is not None and schema.part_of(row).subtree.hash == expected
 
@@ -114,7 +114,7 @@ class Staging:
             self._forget(key)
 
     def _forget(self, key: bytes) -> None:
-        """Delete a part's rows and branches. Its branches are known by building them again."""
+        """Delete a downloaded part's rows and branches. The subtree is rebuilt to find the keys of its branches."""
         raw = self._store.get(key)
         if raw is None:
             return
@@ -137,9 +137,10 @@ class Staging:
     # ---- the blocks
 
     def wanted_block(self, certified: Certified) -> MissingBlock | None:
-        """The highest block that is missing below the certified header; None where they lead down to genesis.
+        """Return the highest missing block below the certified header, or None if the chain is complete down to
+        genesis.
 
-        Raises Refused `snapshot.wrong_chain` where they lead to another genesis.
+        Raises Refused `snapshot.wrong_chain` if the blocks descend from a different genesis.
         """
         height, expected = certified.height, certified.header.parent
         while height > 0:
@@ -184,9 +185,10 @@ class Staging:
     # --- the replay window --------------------------------------------------------------------------------------------
 
     def wanted_leaves(self, certified: Certified) -> Iterator[tuple[int, bytes]]:
-        """(height, receipts root) of the heights in the window whose receipts are missing, newest first.
+        """Yield (height, receipts root) for each height in the replay window that lacks receipts, newest first.
 
-        All blocks must be here."""
+        All blocks must already be downloaded.
+        """
         following = certified.header
         since_ms = self.block(certified.height).header.time_ms - VALIDITY_MAX_MS
         for height in range(certified.height, 0, -1):
@@ -276,7 +278,7 @@ class Staging:
         return level[b""]
 
     def _history(self, height: int) -> MountainRange:
-        """Grow the mountain range over all headers up to `height`, and keep its nodes."""
+        """Build and store the Merkle mountain range over all headers up to `height`."""
         history = MountainRange()
         writes: list[Write] = []
         for below in range(height + 1):

@@ -73,7 +73,7 @@ class StateStore:
         self._trie = TrieStore(store, proof_heights, node_cache_bytes, ring)
         self._values = GenerationCache(value_cache_bytes)
         self._known = KeyFilter()
-        if self._trie.root is None:  # nothing was here before
+        if self._trie.root is None:  # The state is empty, so there are no keys to load.
             self._known.upto = EVERYTHING
         else:
             self._known.make_room(store.size_bytes(schema.STATE) // ROW_BYTES)
@@ -110,7 +110,7 @@ class StateStore:
         if value is _MISSING:
             value = _value_in(get_without_compaction(self._store, schema.STATE + path), key)
             with self._lock:
-                # A commit since then has put its own values here, and this one may be older.
+                # If a commit happened in the meantime, this value may be stale.
                 if epoch == self._epoch:
                     self._values.put(path, value)
         return value
@@ -122,7 +122,7 @@ class StateStore:
         return trie.apply_sorted(self._trie, self._trie.root, paths, values)
 
     def writes(self, height: int, changes: Sequence[Change], update: TrieUpdate) -> list[Write]:
-        """All that a height writes and deletes of the state, to be part of its batch."""
+        """Return the state's writes and deletions for a height, to include in that height's write batch."""
         _, paths, ordered = self._sorted(changes)
         state, before = schema.STATE, dict[bytes, bytes | None].fromkeys(paths)
         for at in self._known.may_have(paths):
@@ -133,10 +133,10 @@ class StateStore:
             for path, (key, value) in zip(paths, ordered, strict=True)
         ]
         writes += self._trie.writes(height, update)
-        if height > 0:  # nothing comes before genesis
+        if height > 0:  # Genesis has no earlier state to restore.
             writes.append((schema.at_height(schema.UNDO, height), msgspec.msgpack.encode(before)))
         oldest = height - self._proof_heights
-        if oldest > 0:  # what only heights below it need
+        if oldest > 0:  # Delete the history that only expired heights need.
             writes.append((schema.at_height(schema.MOVES, oldest), None))
             writes.append((schema.at_height(schema.UNDO, oldest), None))
             writes.append((schema.at_height(schema.ROOT, oldest - 1), None))
@@ -155,7 +155,7 @@ class StateStore:
             self.learn(LEARNT_PER_COMMIT + LEARNT_PER_CHANGE * len(changes))
 
     def root_at(self, height: int, source: KeyValueReader | None = None) -> NodeRef | None:
-        """The trie's root after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
+        """Return the trie's root after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
         reader = source if source is not None else self._store
         row = reader.get(schema.at_height(schema.ROOT, height))
         if row is None:
@@ -167,18 +167,21 @@ class StateStore:
         return schema.root_of(row)
 
     def at(self, height: int) -> StateAt:
-        """State after a height, for reading. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
+        """Return a reader for the state after a height.
+
+        Raises Refused `chain.height_pruned`, `chain.unknown_height`.
+        """
         self.root_at(height)
         return StateAt(self, height)
 
     def values_at(self, keys: Sequence[bytes], height: int) -> list[bytes | None]:
-        """The values under `keys` after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
+        """Return the values of `keys` after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
         with self._store.snapshot() as snapshot:
             self.root_at(height, snapshot)
             return self._values_at(keys, height, snapshot)
 
     def prove(self, key: bytes, height: int) -> tuple[bytes | None, TrieProof]:
-        """The value under `key` after a height, or None, with the proof of it against that height's state root.
+        """Return a key's value after a height, or None, with its proof against that height's state root.
 
         Raises Refused `chain.height_pruned`, `chain.unknown_height`.
         """
@@ -216,7 +219,7 @@ class StateStore:
             raise
 
     def rows(self, after: bytes = b"", limit: int | None = None) -> Iterator[tuple[bytes, bytes, bytes]]:
-        """(key hash, key, value) after the tip, by key hash, above the hash `after`."""
+        """Yield the current state as (key hash, key, value) in key hash order, starting after the hash `after`."""
         start = schema.STATE + after + (b"\x00" if after else b"")
         for stored, row in self._store.iterate(schema.STATE, start=start, limit=limit):
             yield stored[1:], row[1 : 1 + row[0]], row[1 + row[0] :]
@@ -272,7 +275,7 @@ class StateStore:
 
 
 class StateAt:
-    """State after one height, as `ledger.state.StateReader`. Good as long as the height is kept."""
+    """A `ledger.state.StateReader` for the state after one height. It is valid until that height is pruned."""
 
     __slots__ = ("_state", "height")
 
@@ -281,7 +284,7 @@ class StateAt:
         self.height = height
 
     def get(self, key: bytes) -> bytes | None:
-        """The value under `key`. Raises Refused `chain.height_pruned` once the height is no longer kept."""
+        """Return the value of `key`, or None. Raises Refused `chain.height_pruned` if the height has been pruned."""
         return self.get_all([key])[0]
 
     def get_all(self, keys: Sequence[bytes]) -> list[bytes | None]:

@@ -1,8 +1,9 @@
-"""The state trie on disk, with deferred branch writes and buckets derived from state rows.
+"""The state trie on disk. Its inner nodes are *branches*, and its leaf nodes are *buckets* of key and value hashes.
 
 Writing branches used to dominate commit time. Each height now writes one row of *moves*: the old and new hash at
-each changed position. Dirty branches stay in memory for up to BRANCH_HEIGHTS_MAX heights (`storage.waiting`), and
-are recovered at startup by replaying the moves. Reversing the moves gives the trie at an earlier height.
+each changed position. Dirty branches stay in memory for up to BRANCH_HEIGHTS_MAX heights
+(`storage.dirty_branches`), and are recovered at startup by replaying the moves. Reversing the moves gives the trie
+at an earlier height.
 
 Buckets are not stored, because the state rows are in trie order and a short range scan rebuilds one. That scan
 touches every LevelDB level, so evicted buckets go to an on-disk ring (`storage.bucket_ring`) and are verified
@@ -46,7 +47,7 @@ _moves_decoder = msgspec.msgpack.Decoder(dict[bytes, bytes])
 
 
 class Undo(NamedTuple):
-    """The values that a height overwrote, by key hash, and these hashes, ascending."""
+    """The values that a height overwrote, by key hash, and a sorted list of those hashes."""
 
     values: Mapping[bytes, bytes | None]
     paths: Sequence[bytes]
@@ -60,7 +61,7 @@ class TrieHistoryReaders(NamedTuple):
 
 
 class TrieStore:
-    """The trie's part of the chain's store. One thread applies blocks; any may read with `at`."""
+    """The current state trie, for the thread that applies blocks. Other threads read through `TrieAt`."""
 
     def __init__(
         self, store: KeyValue, proof_heights: int, cache_bytes: int, ring: BucketRing | None
@@ -83,7 +84,7 @@ class TrieStore:
     # --- at the tip, for the thread that applies blocks ---------------------------------------------------------------
 
     def branch(self, key: bytes) -> bytes:
-        """Return the branch at a position. Raises InvariantBroken."""
+        """Return the branch (inner node) at a trie position. Raises InvariantBroken if it is missing."""
         node = self._branches.get(key)
         if node is None:
             waits = self.waiting.get(key, _MISSING)
@@ -94,7 +95,10 @@ class TrieStore:
         return node
 
     def bucket(self, key: bytes) -> bytes:
-        """Return the bucket at a position. Raises InvariantBroken."""
+        """Return the bucket (leaf node) at a trie position, from a cache or rebuilt from the state rows.
+
+        Raises InvariantBroken if the position has no rows.
+        """
         return self._buckets.get(key) or self._kept_bucket(key) or _bucket_in(self._store, key, {})
 
     def _kept_bucket(self, key: bytes) -> bytes | None:
@@ -120,7 +124,7 @@ class TrieStore:
             old = [key for key, _ in rows]
             writes += [(key, None) for key in old]
             self._old_buckets = old[-1] if old else None
-        if height > 0:  # nothing comes before genesis
+        if height > 0:  # Genesis has no earlier trie to restore.
             writes.append((schema.at_height(schema.MOVES, height), msgspec.msgpack.encode(update.moves)))
         return writes
 
@@ -162,10 +166,12 @@ class TrieStore:
             self._ring.put_all(oldest)
 
     def _recovered(self, tip: int) -> dict[bytes, bytes | None]:
-        """The branches that the last heights changed, whether they were written or not."""
+        """Rebuild the branches that recent heights changed by replaying their moves, even if they were already
+        written.
+        """
         last: dict[bytes, bytes] = {}
         for height in range(max(1, tip - schema.BRANCH_HEIGHTS_MAX + 1), tip + 1):
-            # None are kept from before a snapshot or a migration: those write all branches.
+            # Heights before a snapshot or migration have no moves, because both write all branches.
             last |= read_moves(height, self._store)
         found: dict[bytes, dict[int, NodeRef]] = {}
         for key, move in last.items():
@@ -214,7 +220,10 @@ class TrieAt:
         self._forth = [_along(path, later.moves(above, snapshot)) for above in since]
 
     def branch(self, key: bytes) -> bytes:
-        """Return the branch at a position. Raises InvariantBroken."""
+        """Return the branch (inner node) at a trie position at this height.
+
+        Raises InvariantBroken if it is missing.
+        """
         node = self._waiting.get(key, _MISSING)
         if node is _MISSING:
             node = _branch_in(self._snapshot, key)
@@ -238,7 +247,10 @@ class TrieAt:
         return node
 
     def bucket(self, key: bytes) -> bytes:
-        """Return the bucket at a position. Raises InvariantBroken."""
+        """Rebuild the bucket (leaf node) at a trie position at this height.
+
+        Raises InvariantBroken if it has no rows.
+        """
         before: dict[bytes, bytes | None] = {}
         low, high = _bounds(key)
         for above in self._above:
@@ -249,14 +261,17 @@ class TrieAt:
 
 
 def last_height(reader: KeyValueReader) -> int:
-    """The last height that was committed; -1 before genesis."""
+    """Return the last committed height, or -1 before genesis."""
     for key, _ in reader.iterate(schema.ROOT, reverse=True, limit=1):
         return schema.height_in(key)
     return -1
 
 
 def read_moves(height: int, source: KeyValueReader) -> Moves:
-    """How a height changed the trie; nothing where that is not kept."""
+    """Return the old and new hashes of the trie positions that a height changed.
+
+    It is empty if they are not stored.
+    """
     raw = source.get(schema.at_height(schema.MOVES, height))
     return MappingProxyType(_moves_decoder.decode(raw) if raw is not None else {})
 

@@ -83,7 +83,7 @@ class _Subtree(NamedTuple):
 
 
 def state_root(pairs: Iterable[bytes]) -> bytes:
-    """The state root over (key hash, value hash) of 64 bytes each, ascending. Source: docs/reference/state.md."""
+    """Compute the state root from sorted 64-byte (key hash, value hash) pairs. Source: docs/reference/state.md."""
     bytes_of_path = groupby(pairs, key=lambda pair: pair[0])
     seconds = ((first, _subtree(b"".join(group), 2)) for first, group in bytes_of_path)
     firsts = [

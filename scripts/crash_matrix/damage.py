@@ -60,7 +60,7 @@ def flip_bit(path: Path, chance: random.Random) -> Flip:
 
 
 def table_files(store: Path) -> list[Path]:
-    """Return the table files of a LevelDB folder."""
+    """Return the non-empty table files of a LevelDB folder."""
     return sorted(path for path in store.glob("*.ldb") if path.stat().st_size)
 
 

@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Final
 from consilium.testkit.cases import Adapter, Case, Network, NotReplayable, Step
 
 _WHOSE: Final = "whose"
-"""Under this note a case has its adapter."""
+"""The key in `Case.notes` that holds the adapter which replays the case."""
 
 
 def shared(adapters: Sequence[type[Adapter]]) -> type[Adapter]:
@@ -61,7 +61,7 @@ class _Shared(Adapter):
         return _whose(cls, step.case).thing(step)
 
     async def begin(self, cases: Sequence[Case]) -> None:
-        """Initialise only the adapters that have a case."""
+        """Group the test cases by the adapter that replays them, and initialise each of those adapters."""
         theirs: dict[type[Adapter], list[Case]] = defaultdict(list)
         for case in cases:
             theirs[_whose(type(self), case)].append(case)

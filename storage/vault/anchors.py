@@ -17,7 +17,7 @@ BEFORE_ALL = Place(-1, -1)
 
 
 class AnchoredInState(NamedTuple):
-    """A record as the state has it: the digest of its envelope, its id, its compartment, and when it was anchored."""
+    """A record from the ledger state: its envelope digest, id, compartment and time of anchoring."""
 
     digest: bytes
     record: bytes
@@ -51,16 +51,16 @@ class AnchorIndex:
         self._store.write(writes, sync=False)
 
     def in_compartment(self, compartment: bytes) -> Iterator[bytes]:
-        """The records of a compartment (16 bytes) that `follow_state` noted, oldest first."""
+        """Yield the ids of a compartment's records that `follow_state` indexed, oldest first."""
         for key, _ in self._store.iterate(schema.ANCHORED_IN + compartment):
             yield key[-16:]
 
     def record_of(self, digest: bytes) -> bytes | None:
-        """The record that anchors an envelope."""
+        """Return the id of the record that anchors an envelope, or None."""
         return self._store.get(schema.ANCHORED + digest)
 
     def anchored(self, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """(digest, record) above the digest `after`, in order."""
+        """Return up to `limit` (envelope digest, record id) pairs in digest order, starting after `after`."""
         start = schema.ANCHORED + after + (b"\x00" if after else b"")
         return [
             (key[1:], record)

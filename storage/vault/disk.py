@@ -233,8 +233,9 @@ class Vault:
             self._writing.discard(stream)
 
     def abandon(self, stream: bytes) -> None:
-        """Delete the pieces of a stream that became no envelope."""
-        keys = [key for key, _ in self._store.iterate(schema.PIECE + stream)]  # one piece in memory at a time
+        """Delete the chunks of an unfinished upload."""
+        # Only one chunk is in memory at a time.
+        keys = [key for key, _ in self._store.iterate(schema.PIECE + stream)]
         writes: list[Write] = [(key, None) for key in keys]
         writes.append((schema.RECEIVING + stream, None))
         if keys:

@@ -21,14 +21,14 @@ class DiskCopies:
         self._store = store
 
     def read(self, digest: bytes, row: Row) -> Iterator[bytes] | None:
-        """The envelope's pieces, unchecked; None where it is not on the disk."""
+        """Return an iterator over the envelope's unverified chunks, or None if it is not on disk."""
         if row.stream:
             return (self._store.get(key) or b"" for key in row.piece_keys())
         whole = self._store.get(schema.ENVELOPE + digest)
         return None if whole is None else iter((whole,))
 
     def piece(self, digest: bytes, row: Row, number: int) -> bytes | None:
-        """As `EnvelopeStore.piece`; None also where it is not on the disk."""
+        """Return a chunk like `EnvelopeStore.piece`, or None if it is not on disk."""
         if row.stream:
             return self._store.get(schema.piece_key(row.stream, number))
         whole = self._store.get(schema.ENVELOPE + digest) or b""

@@ -62,7 +62,11 @@ class BucketAddress:
 
 
 class ObjectClient:
-    """An S3 client for other threads. Call `ask` in coroutines that `wait` runs. Construction makes no request."""
+    """An asynchronous S3 client that runs in a background thread, so that blocking code can use it.
+
+    The caller passes `wait` a coroutine, which makes its requests with `ask`. The constructor does not wait for the
+    store.
+    """
 
     def __init__(self, address: BucketAddress) -> None:
         """Start the client. Raises Refused `vault.no_client` if aiobotocore is missing, or `vault.unavailable`."""
@@ -84,7 +88,7 @@ class ObjectClient:
             max_pool_connections=CONNECTIONS_MAX,
             retries={"max_attempts": RETRIES_MAX, "mode": "standard"},
             s3={"addressing_style": address.addressing},
-            # Digests of our own are checked end to end; some stores do not know these checksums.
+            # The vault verifies its own digests, and some stores do not support these checksums.
             request_checksum_calculation="when_required",
             response_checksum_validation="when_required",
         )
@@ -215,7 +219,7 @@ class ObjectClient:
 
 
 def _code(error: Exception) -> str:
-    """The code of an answer that is an error; empty for other errors."""
+    """Return the S3 error code of an error response, or an empty string for any other exception."""
     response = getattr(error, "response", None)
     return str(response.get("Error", {}).get("Code", "")) if isinstance(response, dict) else ""
 

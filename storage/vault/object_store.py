@@ -20,7 +20,7 @@ from consilium.storage.vault.object_client import BucketAddress as BucketAddress
 PART_BYTES: Final = 8 * 1024 * 1024
 """The part size of a multipart upload. S3 requires at least 5 MiB and allows at most 10,000 parts."""
 COMPLETE_TIMEOUT_S: Final = 300.0
-"""Some stores copy all parts before they answer."""
+"""The timeout for completing a multipart upload. Some stores copy all parts before they respond."""
 TOGETHER_MAX: Final = 8
 """The number of concurrent uploads or deletions per call."""
 PURGE_ROUNDS_MAX: Final = 3
@@ -60,7 +60,9 @@ class Bucket:
             raise refusal
 
     def get(self, name: str, first: int, length: int) -> bytes | None:
-        """A range of an object; None where there is no such object, or it is not that long."""
+        """Return up to `length` bytes from offset `first`, or None if the object is missing or ends before that
+        offset.
+        """
 
         async def read(s3: Any) -> bytes:
             found = await s3.get_object(**self._named(name), Range=f"bytes={first}-{first + length - 1}")
@@ -75,7 +77,10 @@ class Bucket:
         return self._client.wait(self._client.find(read, ABSENT | BEYOND, moved_bytes=length))
 
     def read(self, name: str, piece_bytes: int) -> Iterator[bytes] | None:
-        """An object's bytes in pieces of exactly `piece_bytes`, the last one shorter; None where there is none."""
+        """Return an iterator over an object's chunks, or None if it is missing.
+
+        Every chunk except the last has exactly `piece_bytes` bytes.
+        """
         first = self.get(name, 0, piece_bytes)
         return None if first is None else self._pieces(name, first, piece_bytes)
 
@@ -88,10 +93,10 @@ class Bucket:
             at += piece_bytes
             piece = self.get(name, at, piece_bytes) or b""
 
-    # ---- uploads in parts
+    # --- multipart uploads --------------------------------------------------------------------------------------------
 
     def begin(self, name: str) -> str:
-        """Begin an upload; nothing is there until `complete`. Returns its id."""
+        """Start a multipart upload and return its id. The object does not exist until `complete` is called."""
         begun = self._told("UploadId", lambda s3: s3.create_multipart_upload(**self._named(name)))
         return self._client.wait(begun)
 
@@ -114,7 +119,7 @@ class Bucket:
         return "ETag" in (self._client.wait(done) or {})
 
     def abort(self, name: str, upload: str) -> None:
-        """Forget an upload's parts."""
+        """Abort a multipart upload and discard its parts."""
         self._client.wait(self._abort(name, upload))
 
     # ---- deleting
@@ -169,7 +174,7 @@ class Bucket:
     # ---- listing
 
     def names(self, below: str = "") -> Iterator[str]:
-        """Names of the objects that begin with `below`."""
+        """Yield the object names that start with the prefix `below`."""
         pages = self._pages("list_objects_v2", below, {"ContinuationToken": "NextContinuationToken"})
 
         async def following() -> dict[str, Any] | None:
@@ -179,7 +184,7 @@ class Bucket:
             yield from (one["Key"].removeprefix(self._address.prefix) for one in page.get("Contents", []))
 
     async def _versions(self, name: str) -> list[str]:
-        """Ids of an object's versions and delete markers."""
+        """Return the ids of an object's versions and delete markers."""
         markers = {"KeyMarker": "NextKeyMarker", "VersionIdMarker": "NextVersionIdMarker"}
         found: list[dict[str, str]] = []
         listed = False

@@ -17,7 +17,7 @@ LIST_DIGESTS_MAX: Final = 10_000
 
 
 class Totals(NamedTuple):
-    """How many envelopes there are, and how many bytes they have together."""
+    """The number of envelopes and their total size in bytes."""
 
     envelopes: int
     bytes: int
@@ -32,11 +32,14 @@ class Incoming(Protocol):
         ...
 
     def write(self, piece: bytes) -> None:
-        """Take the next piece, of any size. Raises Refused `vault.oversized`."""
+        """Append a chunk of any size. Raises Refused `vault.oversized`."""
         ...
 
     def finish(self) -> int:
-        """Keep the envelope, durably. Returns its length. Raises Refused `vault.damaged`, `vault.deleted`."""
+        """Verify and durably store the envelope, and return its size.
+
+        Raises Refused `vault.damaged`, `vault.deleted`.
+        """
         ...
 
     def __enter__(self) -> Incoming: ...
@@ -45,7 +48,7 @@ class Incoming(Protocol):
 
 
 class EnvelopeStore(Protocol):
-    """Where a custodian keeps envelopes. Calls may block for a disk: make them from a thread."""
+    """A custodian's storage for envelopes (encrypted records). Calls may block on I/O, so make them from a thread."""
 
     @property
     def remote(self) -> bool:
@@ -62,10 +65,10 @@ class EnvelopeStore(Protocol):
         ...
 
     def put_many(self, envelopes: Sequence[tuple[bytes, bytes]]) -> None:
-        """Keep envelopes, given as (digest, envelope): all or none, and durable on return. Repeating is harmless.
+        """Store (digest, envelope) pairs atomically and durably. This is idempotent.
 
-        Raises Refused, with nothing kept: `vault.damaged` where a digest does not match, `vault.deleted` where it
-        was erased, `vault.oversized`.
+        Raises Refused, storing nothing: `vault.damaged` if a digest does not match, `vault.deleted` if an envelope
+        was erased, or `vault.oversized`.
         """
         ...
 
@@ -85,13 +88,17 @@ class EnvelopeStore(Protocol):
         ...
 
     def get(self, digest: bytes) -> bytes | None:
-        """The envelope, or None where it is not here, or erased. Raises Refused `vault.damaged`, `vault.oversized`."""
+        """Return the envelope, or None if it is absent or erased.
+
+        Raises Refused `vault.damaged`, `vault.oversized`.
+        """
         ...
 
     def read(self, digest: bytes) -> Iterator[bytes] | None:
-        """The envelope in pieces of at most PIECE_BYTES or so, or None where it is not here, or erased.
+        """Return an iterator over the envelope's chunks, or None if it is absent or erased.
 
-        The last piece comes only after the digest of all was right: else Refused `vault.damaged`.
+        A chunk has at most PIECE_BYTES bytes, except that an envelope stored in a single row on disk is one chunk.
+        The last chunk is yielded only if the whole digest matches. Raises Refused `vault.damaged` otherwise.
         """
         ...
 
@@ -127,7 +134,7 @@ class EnvelopeStore(Protocol):
         ...
 
     def digests(self, after: bytes = b"", limit: int = LIST_DIGESTS_MAX) -> list[tuple[bytes, int]]:
-        """Digests above `after`, in order, each with its envelope's length in bytes."""
+        """Return (digest, size in bytes) pairs of stored envelopes in digest order, starting after `after`."""
         ...
 
     def came_ms(self, digest: bytes) -> int | None:
@@ -135,7 +142,7 @@ class EnvelopeStore(Protocol):
         ...
 
     def totals(self) -> Totals:
-        """Number and bytes of all envelopes here."""
+        """Return the number of stored envelopes and their total size."""
         ...
 
 
@@ -158,7 +165,7 @@ def checked_envelopes(
 
 
 def is_whole(store: EnvelopeStore, digest: bytes) -> bool:
-    """Whether an envelope is here and undamaged: reads all of it. Raises Refused `vault.unavailable`."""
+    """Read a whole envelope, and return whether it is present and undamaged. Raises Refused `vault.unavailable`."""
     try:
         pieces = store.read(digest)
         if pieces is None:

@@ -60,7 +60,7 @@ class PrivateDataIndex:
         return PrivateDataTotals(sum(one.letters for one in left), sum(one.bytes for one in left))
 
     def find(self, digest: bytes) -> PrivateDataEntry | None:
-        """Return the index entry for a digest, or None."""
+        """Return the index entry of the private data with this digest, or None."""
         raw = self._store.get(schema.LETTER + digest)
         if raw is None:
             return None

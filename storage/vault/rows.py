@@ -36,7 +36,7 @@ class Row(NamedTuple):
 
 
 def row_in(raw: bytes) -> Row:
-    """Read back what `Row.encode` made."""
+    """Decode the output of `Row.encode`."""
     size, came_ms = _SIZE.unpack_from(raw)
     return Row(size, came_ms, raw[_SIZE.size :])
 

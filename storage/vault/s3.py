@@ -45,7 +45,7 @@ DELETED_AT_ONCE: Final = 256
 
 
 class S3Vault:
-    """Implements `EnvelopeStore`. `index` is the node's own store of the vault; `bucket` has the bytes."""
+    """An `EnvelopeStore` that keeps envelopes in the S3 `bucket` and their metadata in the local store `index`."""
 
     def __init__(
         self,
