@@ -24,7 +24,7 @@ from consilium.ingest import enrolment
 from consilium.ingest.classification.links import SourcedResource, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
-from consilium.ingest.payloads import PreparedPayloads, prepare
+from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems
@@ -148,14 +148,14 @@ async def _institutions(session: Session, custodians: Sequence[RpcClient]) -> di
 
 async def _prepared(
     session: Session, parsed: Bundle, table: Table, earlier: Mapping[str, tuple[int, ...]] | None
-) -> tuple[PreparedPayloads, dict[str, tuple[int, ...]]]:
+) -> tuple[Prepared, dict[str, tuple[int, ...]]]:
     """Classify the bundle in a worker thread.
 
     Also return the categories of the records that later ones may reference.
     """
     author = await Part2Lookup(session).author_of(parsed)
 
-    def classify() -> tuple[PreparedPayloads, dict[str, tuple[int, ...]]]:
+    def classify() -> tuple[Prepared, dict[str, tuple[int, ...]]]:
         sourced = [SourcedResource(entry.full_url, json.loads(entry.raw)) for entry in parsed.entries]
         made = prepare(parsed, table, author, earlier, resources=[one.resource for one in sourced])
         return made, named_classes(sourced, [one.classes for one in made.classified], table)

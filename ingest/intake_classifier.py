@@ -12,7 +12,7 @@ from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.payloads import PreparedPayloads, prepare
+from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.validation.bundle import Bundle
 
 
@@ -26,20 +26,18 @@ class ImportClassifier:
         self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
         self._last: tuple[Bundle, list[SourcedResource]] | None = None
 
-    async def prepare(self, bundle: Bundle, patient: bytes) -> PreparedPayloads:
+    async def prepare(self, bundle: Bundle, patient: bytes) -> Prepared:
         """Classify a bundle's entries. `patient` is the account id or a placeholder for it."""
         author = await self._programs.author_of(bundle)
         return await asyncio.to_thread(self._prepare, bundle, patient, author)
 
-    async def note(self, bundle: Bundle, patient: bytes, prepared: PreparedPayloads) -> None:
+    async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
         """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
         crash.
         """
         await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
 
-    def remember(
-        self, bundle: Bundle, patient: bytes, prepared: PreparedPayloads
-    ) -> dict[str, tuple[int, ...]]:
+    def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:
         """Remember a bundle's categories for later files of this run, and return them by reference name."""
         named = named_classes(
             self._sourced(bundle), [found.classes for found in prepared.classified], self.table
@@ -47,7 +45,7 @@ class ImportClassifier:
         self._met.setdefault(patient, {}).update(named)
         return named
 
-    def _prepare(self, bundle: Bundle, patient: bytes, author: Author) -> PreparedPayloads:
+    def _prepare(self, bundle: Bundle, patient: bytes, author: Author) -> Prepared:
         references = {
             one for sourced in self._sourced(bundle) for one in links_of(sourced.resource, self.table)
         }

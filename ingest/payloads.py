@@ -31,7 +31,7 @@ _RELATED: Final = ("encounter", "context", "partOf", "basedOn", "hasMember", "de
 
 
 @dataclass(frozen=True, slots=True)
-class PreparedPayloads:
+class Prepared:
     """A bundle's payloads and the classification of each entry.
 
     The entries' payloads come first, followed by the resources extracted from sensitive documents (`contained`).
@@ -49,7 +49,7 @@ def prepare(
     *,
     resources: Sequence[Mapping[str, Any]] | None = None,
     obeys: bool = False,
-) -> PreparedPayloads:
+) -> Prepared:
     """Classify a bundle and build the payloads for `client.operations.records.records.import_records`.
 
     `author` and `known` are as for `classify`. `resources` are the parsed entries, if available. Set `obeys` if the
@@ -88,7 +88,7 @@ def prepare(
         Payload(entry.raw, header_of(entry, resource, found, names), found.classes, entry.record)
         for entry, resource, found in (*entries, *((one.entry, one.resource, one.found) for one in freed))
     )
-    return PreparedPayloads(payloads, tuple(classified))
+    return Prepared(payloads, tuple(classified))
 
 
 def header_of(

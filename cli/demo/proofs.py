@@ -32,7 +32,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import access
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.ingest.payloads import PreparedPayloads, prepare
+from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.validation.bundle import parse_bundle, read_bundle_file
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_from_json, genesis_to_json
@@ -305,7 +305,7 @@ class Demo:
         )
 
 
-def check_and_classify(raw: bytes) -> PreparedPayloads:
+def check_and_classify(raw: bytes) -> Prepared:
     """Validate and classify a bundle for import. It is CPU-intensive, so run it in a worker process."""
     return prepare(parse_bundle(raw))
 

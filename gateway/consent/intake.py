@@ -25,7 +25,7 @@ from consilium.ledger.errors import Refused
 CONSENT_BYTES_MAX: Final = 1024 * 1024
 
 
-class ImportedConsent(NamedTuple):
+class TakenIn(NamedTuple):
     """The ids of the granted consent and of its stored original, and the parsed draft."""
 
     consent: bytes
@@ -55,7 +55,7 @@ async def take_consent(
     *,
     vaults: Sequence[RpcClient] = (),
     countersignature: Attestation | None = None,
-) -> ImportedConsent:
+) -> TakenIn:
     """Record the original as `institution`, then grant the consent as `performer` (the patient or a representative).
 
     Raises:
@@ -80,4 +80,4 @@ async def take_consent(
         transferable=draft.transferable,
         countersignature=countersignature,
     )
-    return ImportedConsent(consent, source, draft)
+    return TakenIn(consent, source, draft)

@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from consilium.ingest.payloads import PreparedPayloads, prepare
+from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.validation.bundle import parse_bundle
 
 Build = Callable[..., dict[str, Any]]
@@ -47,7 +47,7 @@ def letter(**more: Any) -> dict[str, Any]:
     }
 
 
-def prepared(given: dict[str, Any], bundle_of: Build, dumped: Callable[[Any], bytes]) -> PreparedPayloads:
+def prepared(given: dict[str, Any], bundle_of: Build, dumped: Callable[[Any], bytes]) -> Prepared:
     return prepare(parse_bundle(dumped(bundle_of(given))))
 
 
