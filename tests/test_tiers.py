@@ -183,6 +183,12 @@ def test_capability(): pytest.skip("this machine has no IPv6")
     assert run_pytest(folder, "--strict-skips", "test_module.py").returncode == pytest.ExitCode.INTERRUPTED
 
 
+def test_strict_skips_fail_for_an_expected_failure(sample) -> None:
+    folder = sample("@pytest.mark.xfail\ndef test_known(): assert False")
+    assert run_pytest(folder).returncode == pytest.ExitCode.OK
+    assert run_pytest(folder, "--strict-skips").returncode == pytest.ExitCode.TESTS_FAILED
+
+
 def test_all_runs_three_tiers_after_a_failure_and_adds_them_up(sample) -> None:
     folder = sample(
         """

@@ -176,6 +176,12 @@ async def test_a_full_pool_is_tried_again_as_it_asked(slept: list[float]) -> Non
     assert len(talk.submitted) == 3
 
 
+async def test_a_node_cannot_request_an_unlimited_delay(slept: list[float]) -> None:
+    made, _ = scripted(refused_with("mempool.full", 10**9))
+    await made.submit([OPERATION])
+    assert slept == [session.SUBMIT_DELAY_MAX_S]
+
+
 async def test_a_pool_that_stays_full_is_given_up(slept: list[float]) -> None:
     made, talk = scripted(*[refused_with("mempool.full", 1)] * 1_000)
     with pytest.raises(Refused) as refused:

@@ -81,7 +81,7 @@ def test_the_callers_arguments_override_those_of_the_runner(run):
 def test_an_interrupted_tier_ends_the_run(run, capsys, exit_status, expected):
     status, commands = run(["--all"], [exit_status])
     assert (status, len(commands)) == (expected, 1)
-    assert "No further tier was run" in capsys.readouterr().out
+    assert capsys.readouterr().out.endswith("No further tier was run.\n")
 
 
 def test_without_a_fitting_python_the_scripts_say_what_to_install() -> None:
