@@ -117,18 +117,28 @@ class Session:
         return self._clock_ms()
 
     async def act(self, name: str, body: codec.Wire, *, certified: bool = False) -> Committed:
-        """Submit one operation as its own transaction. Returns and raises like `submit`.
+        """Submit one operation as its own transaction.
 
         Args:
             name: The operation's name, such as `consent.revoke`.
             body: The operation's body.
             certified: Whether to also wait for certification.
+
+        Returns:
+            The committed transaction with its results.
+
+        Raises:
+            Refused: as `submit`.
         """
         return await self.submit([registry.operation(name, body)], certified=certified)
 
     async def tip_ms(self) -> int:
         """Return the time of the newest block, against which periods are checked. It is never earlier than this
-        session's last write, even if the node lags."""
+        session's last write, even if the node lags.
+
+        Returns:
+            The block time, in milliseconds since 1970.
+        """
         return max(int((await self.rpc.status())["tip_time_ms"]), self._last_write_ms)
 
     async def submit(
@@ -169,8 +179,18 @@ class Session:
     async def submit_again(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
         """Resubmit a saved transaction whose outcome is unknown. This is idempotent: it executes at most once.
 
-        Raises RefusedByLedger if the ledger rejected it, and Refused `transaction.expired` if no block contains it and
-        none ever will. After any other error the outcome is still unknown. `Outbox` applies these rules to a store.
+        `Outbox` applies the error rules below to a store.
+
+        Args:
+            signed: The transaction that `submit` passed to `keep`.
+            certified: Whether to also wait for certification.
+
+        Returns:
+            The committed transaction with its results.
+
+        Raises:
+            Refused: `transaction.expired` if no block contains it and none ever will, or the ledger's code (as
+                RefusedByLedger) if the ledger rejected it. After any other error the outcome is still unknown.
         """
         certified = certified or self._certified
         try:
@@ -197,12 +217,16 @@ class Session:
     async def send(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
         """Submit a signed transaction and wait until it is committed. This is idempotent.
 
+        Args:
+            signed: The signed transaction.
+            certified: Whether to also wait for certification.
+
         Returns:
             The committed transaction, whether it succeeded or failed.
 
         Raises:
-            Refused: if it is not admitted (`transaction.expired` once it can no longer be included) or not
-                committed in time.
+            Refused: if it is not admitted (`transaction.expired` once it can no longer be included) or not committed
+                in time.
         """
         await self._admit(signed.raw)
         certified = certified or self._certified
@@ -275,12 +299,33 @@ class Session:
         return _decoded(slot, raw)
 
     async def states(self, slot: Slot[_W], parts: Sequence[bytes]) -> list[_W | None]:
-        """Read many entries of a slot with one-part keys like `state`, and return them in order."""
+        """Read many entries of a slot with one-part keys, like `state`.
+
+        Args:
+            slot: The kind of entry.
+            parts: One key part for each entry.
+
+        Returns:
+            The entries in the order of `parts`, with None for each absent one.
+
+        Raises:
+            Refused: as `state`.
+        """
         found = await self.rpc.states([slot.key(part) for part in parts])
         return [_decoded(slot, raw) for raw in found]
 
     async def identity_of(self, identity: bytes) -> identities.Identity:
-        """Return an identity's state entry. Raises Refused `identity.unknown`."""
+        """Return an identity's state entry.
+
+        Args:
+            identity: The identity's 16-byte id.
+
+        Returns:
+            The entry from certified state.
+
+        Raises:
+            Refused: `identity.unknown`.
+        """
         known = await self.state(identities.IDENTITIES, identity)
         if known is None:
             raise Refused("identity.unknown", identity.hex())

@@ -117,7 +117,16 @@ async def open_chart(
 ) -> Wallet:
     """Enrol a patient as the session's institution, with a compartment for each sensitivity category.
 
-    `save` and `custodians` are as for `import_bundle`. Returns the wallet that was passed to `save`.
+    Args:
+        patient: The patient's session.
+        save: Stores the wallet with its new secrets durably.
+        custodians: The other custodians' nodes. If it is empty, all that the session's node can reach are used.
+
+    Returns:
+        The wallet that was passed to `save`.
+
+    Raises:
+        Refused: as `Session.submit` and `records.open_compartments`.
     """
     return await _opened(session, patient, save, await _institutions(session, custodians))
 

@@ -49,14 +49,30 @@ class ShiftKey(NamedTuple):
 
 
 def did_of_identity(chain_id: bytes, identity: bytes) -> str:
-    """Return the `did:consilium` identifier of an identity on a network."""
+    """Return the `did:consilium` identifier of an identity on a network.
+
+    Args:
+        chain_id: The network's 32-byte id.
+        identity: The identity's 16-byte id.
+
+    Returns:
+        The DID, which contains both ids in hexadecimal.
+    """
     return f"{_PREFIX}{chain_id.hex()}:{identity.hex()}"
 
 
 def parse_subject(text: str, chain_id: bytes) -> bytes | DidKey:
     """Parse a DID into an identity's id on this network, or a key whose identity the caller must look up.
 
-    Raises Refused `did.malformed` or `did.other_network`.
+    Args:
+        text: The DID.
+        chain_id: The network's 32-byte id.
+
+    Returns:
+        The 16-byte id for a `did:consilium`, or the key for a `did:key`.
+
+    Raises:
+        Refused: `did.malformed` or `did.other_network`.
     """
     if text.startswith(_KEY_PREFIX):
         return parse_did(text)
@@ -73,7 +89,17 @@ def parse_subject(text: str, chain_id: bytes) -> bytes | DidKey:
 def document(
     chain_id: bytes, identity: bytes, known: Identity, shift: Sequence[ShiftKey] = ()
 ) -> dict[str, Any]:
-    """Build an identity's DID document as JSON values. A suspended identity's document lists no keys."""
+    """Build an identity's DID document as JSON values. A suspended identity's document lists no keys.
+
+    Args:
+        chain_id: The network's 32-byte id.
+        identity: The identity's 16-byte id.
+        known: The identity's state entry.
+        shift: The session keys to list.
+
+    Returns:
+        The DID document.
+    """
     did = did_of_identity(chain_id, identity)
     if known.status != "active":
         return {"@context": list(CONTEXTS), "id": did}
@@ -100,7 +126,16 @@ def resolution(
 ) -> dict[str, Any]:
     """Build a DID resolution result: the document with its document and resolution metadata.
 
-    `height` is the certified height at which state was read, and becomes the document's version.
+    Args:
+        chain_id: The network's 32-byte id.
+        identity: The identity's 16-byte id.
+        known: The identity's state entry.
+        shift: The session keys to list.
+        height: The certified height at which state was read. It becomes the document's version.
+        asked: The DID that was requested. If it is not the identity's own, the metadata has a `canonicalId`.
+
+    Returns:
+        A dictionary with `didDocument`, `didDocumentMetadata` and `didResolutionMetadata`.
     """
     did = did_of_identity(chain_id, identity)
     metadata: dict[str, Any] = {"created": timestamp(known.since_ms), "versionId": str(height)}
@@ -116,7 +151,14 @@ def resolution(
 
 
 def timestamp(time_ms: int) -> str:
-    """Format a time as an XML Schema dateTime in UTC without fractions (DID Core, section 7.3)."""
+    """Format a time as an XML Schema dateTime in UTC without fractions (DID Core, section 7.3).
+
+    Args:
+        time_ms: The time, in milliseconds since 1970.
+
+    Returns:
+        Text such as `2026-01-31T09:30:00Z`.
+    """
     return datetime.fromtimestamp(time_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 

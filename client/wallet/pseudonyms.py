@@ -43,12 +43,28 @@ class Pseudonym:
 
 
 def pseudonym(wallet: Wallet, chain_id: bytes, institution: bytes) -> Wallet:
-    """Derive the wallet's pseudonym for one institution of a network. It has no compartment secrets yet."""
+    """Derive the wallet's pseudonym for one institution of a network. It has no compartment secrets yet.
+
+    Args:
+        wallet: The patient's main wallet.
+        chain_id: The network's 32-byte id.
+        institution: The institution's id.
+
+    Returns:
+        The pseudonym's wallet, which is the same for the same arguments.
+    """
     return Wallet.of_root(_TAG.digest(wallet.root, chain_id, institution), wallet.label, wallet.role)
 
 
 async def institutions_of(rpc: RpcClient) -> list[bytes]:
-    """Return all institutions in joining order, as the node reports them. This reads every enrolment event."""
+    """Return all institutions in joining order, as the node reports them. This reads every enrolment event.
+
+    Args:
+        rpc: The client for a node.
+
+    Returns:
+        The institutions' ids.
+    """
     events = events_of(rpc, [ENROLLED.name], None)
     enrolled = (codec.decode(item.event.data, Enrolled, EVENT_BYTES_MAX) async for item in events)
     return [one.identity async for one in enrolled if one.kind == INSTITUTION]
@@ -60,6 +76,15 @@ async def discover(
     """Return the wallet's pseudonyms that are enrolled at these institutions, as the node reports them.
 
     The node can link the pseudonyms that it is asked about, so use a node that the patient trusts.
+
+    Args:
+        rpc: The client for a node.
+        wallet: The patient's main wallet.
+        chain_id: The network's 32-byte id.
+        institutions: The ids of the institutions to check.
+
+    Returns:
+        Each pseudonym's institution and wallet. Those with a revoked key are omitted.
     """
     room = asyncio.Semaphore(LOOK_UPS_MAX)
 

@@ -51,6 +51,12 @@ def words_of(wallet: Wallet) -> str:
     """Return a wallet's recovery phrase: 24 words, or 48 if the signing key was replaced.
 
     It is as secret as the wallet.
+
+    Args:
+        wallet: The wallet to export.
+
+    Returns:
+        The words, separated by spaces.
     """
     seed = wallet.replacing.seed
     return " ".join(_english().to_mnemonic(one) for one in (wallet.root, seed) if one is not None)
@@ -59,7 +65,16 @@ def words_of(wallet: Wallet) -> str:
 def wallet_of(words: str, label: str = "", role: str = "") -> Wallet:
     """Rebuild a wallet from its recovery phrase.
 
-    Raises Refused `wallet.bad_words`, whose message never includes a word.
+    Args:
+        words: The recovery phrase. Case and spacing are ignored.
+        label: The wallet's label.
+        role: The wallet's role.
+
+    Returns:
+        The wallet, without compartment secrets.
+
+    Raises:
+        Refused: `wallet.bad_words`, whose message never includes a word.
     """
     if len(words) > WORDS_CHARS_MAX:
         raise Refused("wallet.bad_words", f"the recovery phrase has more than {WORDS_CHARS_MAX} characters")
@@ -96,8 +111,17 @@ def _secret(words: list[str]) -> bytes:
 async def restore(rpc: RpcClient, words: str, label: str = "") -> Restored:
     """Restore a wallet from its recovery phrase, and look up its identity on the chain.
 
-    Raises Refused `wallet.bad_words`, or `identity.key_not_authorised` if the phrase belongs to an older wallet
-    whose key was revoked.
+    Args:
+        rpc: The client for a node.
+        words: The recovery phrase. Case and spacing are ignored.
+        label: The wallet's label.
+
+    Returns:
+        The wallet, and whether the chain knows its key.
+
+    Raises:
+        Refused: `wallet.bad_words`, or `identity.key_not_authorised` if the phrase belongs to an older wallet whose
+            key was revoked.
     """
     wallet = wallet_of(words, label)
     entry = await key_entry(rpc, wallet.signing.public)
@@ -114,7 +138,15 @@ async def restore(rpc: RpcClient, words: str, label: str = "") -> Restored:
 
 
 async def key_entry(rpc: RpcClient, key: bytes) -> KeyEntry | None:
-    """Return the state entry that names a signing key's owner, as the node reports it, or None."""
+    """Return the state entry that names a signing key's owner, as the node reports it, or None.
+
+    Args:
+        rpc: The client for a node.
+        key: The public signing key.
+
+    Returns:
+        The entry, even if the key was revoked, or None if the key is unknown.
+    """
     raw, _ = await rpc.state(KEYS.key(key))
     return None if raw is None else KEYS.decode(raw)
 

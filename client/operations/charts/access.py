@@ -189,7 +189,16 @@ class _LedgerCache:
 
 
 def release_digest(chain_id: bytes, transaction: bytes, operation_index: int) -> Digest:
-    """Return the digest that a reader signs, with the key of the access request, to obtain a custodian's release."""
+    """Return the digest that a reader signs, with the key of the access request, to obtain a custodian's release.
+
+    Args:
+        chain_id: The network's 32-byte id.
+        transaction: The id of the access request's transaction.
+        operation_index: The request's position in that transaction, from 0.
+
+    Returns:
+        The digest to sign.
+    """
     return _RELEASE_TAG.digest(chain_id, transaction, operation_index.to_bytes(2, "big"))
 
 
@@ -264,7 +273,14 @@ async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial:
 
 
 def withheld_refusal(found: Fetched) -> Refused:
-    """Build the error for the first withheld record, with a hint about `partial=True` if others were decrypted."""
+    """Build the error for the first withheld record, with a hint about `partial=True` if others were decrypted.
+
+    Args:
+        found: A result of `collect` with at least one withheld record.
+
+    Returns:
+        The error, which the caller raises.
+    """
     first = found.withheld[0]
     if not found.opened:
         return Refused(first.refusal.code, first.refusal.detail)
@@ -285,8 +301,13 @@ async def collect(
     If custodians are still copying a new record from its author, this waits for up to COPIED_S.
 
     Args:
+        asked: The access decision from `request`.
+        custodians: The custodians to ask. If none is given, all are asked through the session's node.
         envelope_bytes_max: Larger envelopes are withheld with the code LARGE.
         opening: Called once, when the first custodian releases a record.
+
+    Returns:
+        The decrypted records, and the withheld ones with their errors.
 
     Raises:
         Refused: if every custodian rejects the whole request; otherwise as `fetch`.
@@ -316,12 +337,24 @@ async def collect(
 
 
 def copy_attempts() -> Attempts:
-    """Start the attempts to read records that custodians may still be copying from their author."""
+    """Start the attempts to read records that custodians may still be copying from their author.
+
+    Returns:
+        A retry schedule that lasts COPIED_S seconds.
+    """
     return Retry(first_s=COPIED_POLL_S, within_s=COPIED_S).schedule()
 
 
 def is_being_copied(asked: Asked, missing: Iterable[records.Record | None]) -> bool:
-    """Return whether a missing record is so new that custodians may still be copying it from its author."""
+    """Return whether a missing record is so new that custodians may still be copying it from its author.
+
+    Args:
+        asked: The access decision from `request`.
+        missing: The state entries of the missing records. None is ignored.
+
+    Returns:
+        True if any record was anchored later than COPIED_S seconds before the decision.
+    """
     since_ms = asked.decision.time_ms - COPIED_S * 1_000
     return any(one and one.anchored_ms > since_ms for one in missing)
 
@@ -401,7 +434,14 @@ async def _unanswered(
 
 
 def by_relevance(refusals: Sequence[Refused]) -> list[Refused]:
-    """Sort custodians' errors so that "this record is not kept here" never hides why its custodian failed."""
+    """Sort custodians' errors so that "this record is not kept here" never hides why its custodian failed.
+
+    Args:
+        refusals: The custodians' errors.
+
+    Returns:
+        The errors, with `custodian.not_ours` and `custodian.disabled` last.
+    """
     return sorted(refusals, key=lambda one: one.code in ("custodian.not_ours", "custodian.disabled"))
 
 
@@ -566,7 +606,16 @@ def _reason(verdict: int, record: bytes, heard: Sequence[Answer], refusals: Sequ
 
 
 def verdict_of(asked: Asked, identifier: bytes, record: records.Record | None) -> int | None:
-    """Return the index of the verdict that allows reading a record, or None."""
+    """Find the verdict that allows reading a record.
+
+    Args:
+        asked: The access decision from `request`.
+        identifier: The record's id.
+        record: The record's state entry, or None if it is unknown.
+
+    Returns:
+        An index into `asked.decision.verdicts`, or None if no verdict allows it.
+    """
     if record is None:
         return None
     for index, verdict in enumerate(asked.decision.verdicts):
@@ -593,7 +642,14 @@ async def _vouched(
 async def check_author(session: Session, key: bytes, author: bytes) -> None:
     """Check that a header's signing key belongs, or belonged, to the authoring institution or its staff.
 
-    Raises Refused `sealing.bad_signature`. The signature itself must already be verified.
+    The signature itself must already be verified.
+
+    Args:
+        key: The public key that signed the header.
+        author: The authoring institution's id.
+
+    Raises:
+        Refused: `sealing.bad_signature`.
     """
     entry = await session.state(identities.KEYS, key)
     if entry is not None and entry.identity == author:
@@ -607,7 +663,18 @@ async def check_author(session: Session, key: bytes, author: bytes) -> None:
 
 
 async def compartment_key(session: Session, compartment: bytes, number: int) -> CompartmentKey:
-    """Return the public key of a compartment's epoch. Raises Refused `records.unknown_compartment`."""
+    """Return the public key of a compartment's epoch.
+
+    Args:
+        compartment: The compartment's id.
+        number: The epoch number, from 0.
+
+    Returns:
+        The epoch's public key and share commitments.
+
+    Raises:
+        Refused: `records.unknown_compartment`.
+    """
     epoch = await session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
     if epoch is None:
         raise Refused("records.unknown_compartment", compartment.hex())

@@ -64,12 +64,26 @@ NO_NAMES: Final[Names] = {}
 
 
 def receipt_file(transaction: bytes) -> str:
-    """Return the relative path of a transaction's receipt within an export."""
+    """Return the relative path of a transaction's receipt within an export.
+
+    Args:
+        transaction: The transaction's id.
+
+    Returns:
+        A path in RECEIPTS_FOLDER.
+    """
     return f"{RECEIPTS_FOLDER}/{transaction.hex()}.receipt"
 
 
 def instant(time_ms: int) -> str:
-    """Format a block time as a FHIR instant in UTC."""
+    """Format a block time as a FHIR instant in UTC.
+
+    Args:
+        time_ms: The time, in milliseconds since 1970.
+
+    Returns:
+        Text such as `2026-01-31T09:30:00.000Z`.
+    """
     moment = _EPOCH + timedelta(milliseconds=time_ms)
     return moment.strftime("%Y-%m-%dT%H:%M:%S.") + f"{time_ms % 1_000:03d}Z"
 
@@ -78,12 +92,27 @@ def to_csv(found: Accounting, names: Names = NO_NAMES) -> bytes:
     """Return the accounting as CSV (RFC 4180, UTF-8), one row per entry, oldest first.
 
     A decision's row includes later releases.
+
+    Args:
+        found: The accounting from `disclosures.consult`.
+        names: Display names for the identities in it.
+
+    Returns:
+        The file's content, with a header row.
     """
     return csv_writer.write([COLUMNS, *(map(row.get, COLUMNS) for row in rows(found, names))])
 
 
 def rows(found: Accounting, names: Names = NO_NAMES) -> list[dict[str, object]]:
-    """Return the CSV rows as JSON-compatible dictionaries, omitting columns that do not apply."""
+    """Return the CSV rows as JSON-compatible dictionaries, omitting columns that do not apply.
+
+    Args:
+        found: The accounting from `disclosures.consult`.
+        names: Display names for the identities in it.
+
+    Returns:
+        One dictionary for each entry, oldest first.
+    """
     released = _releases(found.lines)
     return [_row(entry, found, released, names) for entry in found.entries]
 
@@ -174,7 +203,15 @@ def _kind(content: Content) -> str:
 
 
 def category_of(line: Line, found: Accounting) -> str:
-    """Return the names of the sensitivity categories that an access log entry concerns."""
+    """Return the names of the sensitivity categories that an access log entry concerns.
+
+    Args:
+        line: The access log entry.
+        found: The accounting that contains it.
+
+    Returns:
+        The names, separated by "; ", with `unknown` for an unidentified compartment.
+    """
     return "; ".join(found.categories.get(place, "unknown") for place in compartments_of(line))
 
 

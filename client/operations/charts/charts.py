@@ -388,6 +388,17 @@ async def links_in(
     """Return the accounts linked to a wallet's account, including links made with an earlier wallet.
 
     Finding those earlier links reads the chart, from `custodians` or else through the session's node.
+
+    Args:
+        wallet: The patient's wallet.
+        custodians: The custodians to read the chart from.
+        asker: The application and automation flag for the access log.
+
+    Returns:
+        The linked accounts.
+
+    Raises:
+        Refused: as `read_records`, if the chart must be read.
     """
     found = await linking.links_of(session, wallet)
     if identity_of(wallet.signing.public) == wallet.identity:

@@ -55,6 +55,14 @@ _REQUEST_TAG: Final = Tag("consilium/accounting-request/1")
 def accounting_digest(chain_id: bytes, transaction: bytes, operation_index: int) -> Digest:
     """Return the digest that the requester signs, with the key of the `disclosure.consult` request, to fetch the
     accounting.
+
+    Args:
+        chain_id: The network's 32-byte id.
+        transaction: The id of the request's transaction.
+        operation_index: The request's position in that transaction, from 0.
+
+    Returns:
+        The digest to sign.
     """
     return _REQUEST_TAG.digest(
         chain_id, transaction, operation_index.to_bytes(access.OPERATION_INDEX_BYTES, "big")
@@ -188,7 +196,13 @@ async def consult(
 def check_chain(entries: Sequence[Entry], head: AccountingHead, patient: bytes) -> None:
     """Verify that the entries are the patient's complete, ordered hash chain up to `head`.
 
-    Raises Refused `accounting.broken`.
+    Args:
+        entries: All entries of the accounting, oldest first.
+        head: The entry count and final hash that the ledger proves.
+        patient: The patient's id.
+
+    Raises:
+        Refused: `accounting.broken`.
     """
     running: bytes = accounting.EMPTY_HEAD
     for number, entry in enumerate(entries, 1):

@@ -105,7 +105,14 @@ class _Source(NamedTuple):
 
 
 def header_of(source: Path) -> HeaderFields:
-    """Build a record header from a file name: the guessed media type, and the truncated name as `resource_id`."""
+    """Build a record header from a file name: the guessed media type, and the truncated name as `resource_id`.
+
+    Args:
+        source: The file's path. The file is not read.
+
+    Returns:
+        The header of a `Binary` record. An unknown type becomes `application/octet-stream`.
+    """
     kind = TYPES.get(source.suffix.lower()) or mimetypes.guess_type(source.name)[0]
     return HeaderFields("Binary", source.name[:RESOURCE_ID_CHARS_MAX], kind or "application/octet-stream")
 
@@ -304,8 +311,15 @@ async def fetch(
 ) -> ReadFile:
     """Download a record that a decision allows to `target`, replacing any existing file.
 
-    If `custodians` is empty, all institutions are asked through the session's node. An interrupted download stays
-    in a `.part` file, from which the next attempt resumes.
+    If `custodians` is empty, all institutions are asked through the session's node. An interrupted download stays in
+    a `.part` file, from which the next attempt resumes.
+
+    Args:
+        asked: The access decision from `access.request`.
+        custodians: The custodians to fetch from.
+        record: The record's id.
+        target: The path to write.
+        progress: Called with (done, total) during the download.
 
     Returns:
         The file's path, size, hash and record header.

@@ -165,7 +165,18 @@ async def invite(
 
 
 async def dismiss(session: Session, guest: bytes) -> Committed:
-    """Cancel a share link and revoke its consents. From that block on, the guest gets no decisions or releases."""
+    """Cancel a share link and revoke its consents. From that block on, the guest gets no decisions or releases.
+
+    Args:
+        guest: The guest's id, as in `links`.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `guest.unknown`, `consent.unknown`, `consent.already_revoked`, `consent.not_the_patient`, and as
+            `Session.submit`.
+    """
     operations = [operation("guest.dismiss", guests.Dismiss(guest))]
     grants = await session.state(consent.GRANTS, session.identity, guest)
     for identifier in grants.consents if grants is not None else []:
@@ -174,7 +185,14 @@ async def dismiss(session: Session, guest: bytes) -> Committed:
 
 
 async def links(session: Session, clients: Sequence[RpcClient] = ()) -> list[Link]:
-    """Return the patient's share links, including expired ones, oldest first."""
+    """Return the patient's share links, including expired ones, oldest first.
+
+    Args:
+        clients: Additional nodes to ask for the link's private data.
+
+    Returns:
+        Each link's guest, status, end time and number of allowed reads.
+    """
     invited = [
         (codec.decode(item.event.data, guests.GuestChanged, EVENT_BYTES_MAX), item.event.time_ms)
         async for item in events_of(session.rpc, (guests.INVITED.name,), session.identity)
@@ -205,6 +223,11 @@ async def open_link(
     session: Session, link: str, passcode: str = "", clients: Sequence[RpcClient] = ()
 ) -> Opened:
     """Open a share link with its passcode. Any session can be used.
+
+    Args:
+        link: The share link.
+        passcode: The link's passcode, if it has one.
+        clients: Additional nodes to ask for the link's private data.
 
     Returns:
         The guest's wallet and what is shared, for use with `read`.
@@ -237,7 +260,19 @@ async def open_link(
 async def read(
     session: Session, custodian: charts.Custodians, opened: Opened, *, with_files: bool = False
 ) -> AsyncIterator[charts.Slice]:
-    """Read the records that a share link allows, in slices like `charts.read_patient`. Any session can be used."""
+    """Read the records that a share link allows, in slices like `charts.read_patient`. Any session can be used.
+
+    Args:
+        custodian: The custodians to fetch from.
+        opened: The result of `open_link`.
+        with_files: Whether to list large records in `Slice.files` instead of loading them.
+
+    Yields:
+        One slice for each access decision.
+
+    Raises:
+        Refused: as `charts.read_patient`.
+    """
     guest = Session(session.rpc, session.genesis, opened.wallet, clock_ms=lambda: session.clock_ms)
     places = {one.compartment for one in opened.shared.compartments}
     parts = charts.read_patient(

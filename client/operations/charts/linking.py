@@ -68,7 +68,16 @@ async def link(
 async def propose(session: Session, one: bytes, other: bytes, reason: str = "") -> Link:
     """Create an unsigned link between two patient accounts.
 
-    Raises Refused `records.not_a_patient` or `links.one_account`.
+    Args:
+        one: The first account's id.
+        other: The second account's id.
+        reason: The reason to record in the link.
+
+    Returns:
+        The link, for `sign`.
+
+    Raises:
+        Refused: `identity.unknown`, `records.not_a_patient`, `links.one_account`.
     """
     for account in (one, other):
         if (await session.identity_of(account)).kind != identity.PATIENT:
@@ -80,6 +89,13 @@ async def sign(session: Session, drawn: Link, held: Sequence[Held]) -> Link:
     """Sign a link with the available wallets and return it.
 
     The session's institution also attests if it manages one of the wallets, or if no wallet is given.
+
+    Args:
+        drawn: The link from `propose`, which may be partly signed.
+        held: The wallets of the accounts that are available here.
+
+    Returns:
+        The link with the new signatures, for `enter`.
 
     Raises:
         Refused: `links.not_managed` if the institution does not manage a `kept` account, `links.linked_already`,
@@ -104,6 +120,11 @@ async def enter(
     """Record a fully signed link in the available accounts and copy denials to them.
 
     Each account gets its own transaction. The link takes effect once both accounts have it.
+
+    Args:
+        drawn: The fully signed link.
+        held: The wallets of the accounts that are available here.
+        vaults: Other custodians' nodes, as in `records.import_records`.
 
     Returns:
         The result of copying denials, for each account.
@@ -133,7 +154,14 @@ async def enter(
 
 
 async def found(session: Session, opened: Iterable[Opened]) -> list[VerifiedLink]:
-    """Return the verified link documents among decrypted records, one per linked account."""
+    """Return the verified link documents among decrypted records, one per linked account.
+
+    Args:
+        opened: The decrypted records.
+
+    Returns:
+        The verified links. Other records are skipped.
+    """
     sealed = {}
     for one in opened:
         known = await document.verified_link_in(session, one.record, one.header.fields, one.payload)

@@ -175,15 +175,31 @@ async def move(
 
 
 def made_of(institution: Wallet, record: bytes) -> tuple[bytes, bytes]:
-    """Derive the ids of a moved record's replacement and of its Provenance note."""
+    """Derive the ids of a moved record's replacement and of its Provenance note.
+
+    Args:
+        institution: The wallet of the institution that moves the record.
+        record: The original record's id.
+
+    Returns:
+        The replacement's id and the note's id.
+    """
     return own_id(institution, "moved record", record), own_id(institution, "note of a moved record", record)
 
 
 async def read_by(session: Session, record: bytes) -> tuple[ReadBy, ...]:
     """Return who was allowed to read a record according to the ledger's access log, oldest first.
 
-    The author's reads of its own records bypass the ledger and are not listed. Raises Refused
-    `erasure.unknown_record`.
+    The author's reads of its own records bypass the ledger and are not listed.
+
+    Args:
+        record: The record's id.
+
+    Returns:
+        One entry for each decision that allowed the read.
+
+    Raises:
+        Refused: `erasure.unknown_record`.
     """
     known = await _known(session, record)
     return (await readers_of(session, known.patient, {record: known.record}))[record]
@@ -193,6 +209,12 @@ async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, by
     """Map each moved record among these decrypted records to its replacement.
 
     Only a note by the record's own author counts, so that other authors cannot hide a record.
+
+    Args:
+        opened: The decrypted records, which must include the original, the replacement and the note.
+
+    Returns:
+        The replacement's id for each moved record's id.
     """
     here = {(RECORD_SYSTEM, one.record): one.record for one in opened}
     here |= {(MARK_SYSTEM, _mark(one)): one.record for one in opened}
@@ -278,7 +300,15 @@ async def _open(
 async def open_own(session: Session, identifier: bytes, record: records.Record) -> Opened:
     """Decrypt a record that the session's institution authored, using its own node and key.
 
-    Raises Refused `vault.unknown`, `rpc.unauthorised` without the node's token, or `sealing.*`.
+    Args:
+        identifier: The record's id.
+        record: The record's state entry.
+
+    Returns:
+        The record's payload and header.
+
+    Raises:
+        Refused: `vault.unknown`, `rpc.unauthorised` without the node's token, or `sealing.*`.
     """
     envelope = await session.rpc.get_envelope(record.envelope)
     context = Context(session.chain_id, identifier, record.compartment, record.epoch, record.author)

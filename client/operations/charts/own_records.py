@@ -122,6 +122,9 @@ async def readings_of(session: Session) -> list[Reading]:
 
     Each entry is verified against its signatures and the ledger's commitment, and the sequence must have no gaps.
 
+    Returns:
+        The verified entries. `committed_ms` is None if the ledger has no commitment to an entry yet.
+
     Raises:
         Refused: `accounting.broken` for an invalid entry, `readings.not_yours` if the node belongs to no
             institution.

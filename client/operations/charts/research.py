@@ -59,8 +59,15 @@ async def kept_out(
 async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Resource] | None:
     """Return the FHIR resources in the general category of a patient's chart.
 
-    Returns None if the ledger denies access for this purpose or the patient has no chart. Raises Refused as
-    `read_patient`.
+    Args:
+        purpose: The purpose of use code.
+        patient: The patient's id.
+
+    Returns:
+        The resources, or None if the ledger denies access for this purpose or the patient has no chart.
+
+    Raises:
+        Refused: as `charts.read_patient`.
     """
     found: list[Resource] = []
     is_in = False

@@ -44,7 +44,16 @@ async def since(
 ) -> list[Meanwhile]:
     """Return the activity since two accounts were linked, for each account whose wallet is given.
 
-    Raises Refused `links.unknown`.
+    Args:
+        wallet: The wallet of one account.
+        other: The other account's wallet, or its id if the wallet is not available.
+        custodians: The custodians to read from. If it is empty, the session's node is used.
+
+    Returns:
+        Each account's allowed reads and new records.
+
+    Raises:
+        Refused: `links.unknown`.
     """
     held = _held(wallet, other)
     halves = await _links_between(session, held, _identity(other), custodians)
@@ -58,6 +67,14 @@ async def headers_of(
 
     The session's institution decrypts its own records, and the patients' wallets decrypt the rest. Unreadable
     records are omitted.
+
+    Args:
+        held: The available wallets of the accounts.
+        happened: The result of `since`.
+        custodians: The custodians to read from. If it is empty, the session's node is used.
+
+    Returns:
+        The header fields by record id.
     """
     wallets = {one.identity: one for one in held}
     found: dict[bytes, HeaderFields] = {}

@@ -110,6 +110,9 @@ async def grant_provisions(
 
     Returns:
         The consent's id and the committed transaction.
+
+    Raises:
+        Refused: `consent.*`, and as `Session.submit`.
     """
     consent_id = identifier or new_id()
     whose = patient or session.identity
@@ -173,7 +176,14 @@ async def _general_compartment(session: Session) -> bytes:
 
 
 async def custodian_keys(session: Session, patient: bytes) -> list[bytes]:
-    """Return the X25519 keys of all current custodians of the patient's compartments."""
+    """Return the X25519 keys of all current custodians of the patient's compartments.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        One public key for each custodian. The list is empty if the patient has no compartments.
+    """
     return [(await session.identity_of(one)).encryption_key for one in await _custodians_of(session, patient)]
 
 
@@ -189,7 +199,17 @@ async def _custodians_of(session: Session, patient: bytes) -> list[bytes]:
 
 
 async def revoke(session: Session, identifier: bytes) -> Committed:
-    """Revoke a consent. From that block on, it supports no access decisions or releases."""
+    """Revoke a consent. From that block on, it supports no access decisions or releases.
+
+    Args:
+        identifier: The consent's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `consent.unknown`, `consent.already_revoked`, `consent.not_the_patient`, and as `Session.submit`.
+    """
     return await session.submit([operation("consent.revoke", consent.RevokeConsent(identifier))])
 
 

@@ -57,7 +57,15 @@ def declaration(
 ) -> emergency.Declare:
     """Build an emergency declaration without the second clinician's signature.
 
-    The credentials are the two licences.
+    Args:
+        patient: The patient's id.
+        reason: The coded reason.
+        credential: The id of the declaring clinician's licence.
+        not_after_ms: When the emergency access ends, in milliseconds since 1970.
+        second_credential: The id of the second clinician's licence, or None.
+
+    Returns:
+        The body of `emergency.declare`, with a new id.
     """
     return emergency.Declare(new_id(), patient, reason, credential, not_after_ms, second_credential, None)
 
@@ -87,6 +95,9 @@ async def declare(
 
     Returns:
         The emergency's id and the committed transaction.
+
+    Raises:
+        Refused: `emergency.not_a_clinician`, `emergency.id_taken`, `emergency.bad_period`, and as `Session.submit`.
     """
     body = declaration(patient, reason, credential, not_after_ms, second_credential)
     if second is not None:
@@ -95,22 +106,61 @@ async def declare(
 
 
 async def close(session: Session, glass: bytes) -> Committed:
-    """End an emergency early, as the declaring clinician or their employer."""
+    """End an emergency early, as the declaring clinician or their employer.
+
+    Args:
+        glass: The emergency's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `emergency.unknown`, `emergency.not_yours`, `emergency.over`, and as `Session.submit`.
+    """
     return await session.act("emergency.close", emergency.Close(glass))
 
 
 async def review(session: Session, glass: bytes, outcome: emergency.Outcome) -> Committed:
-    """Record the outcome of an emergency's review. The reviewer must not be either clinician's institution."""
+    """Record the outcome of an emergency's review. The reviewer must not be either clinician's institution.
+
+    Args:
+        glass: The emergency's id.
+        outcome: The reviewer's finding.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `emergency.unknown`, `emergency.not_independent`, `emergency.reviewed_already`, and as
+            `Session.submit`.
+    """
     return await session.act("emergency.review", emergency.ReviewEmergency(glass, outcome))
 
 
 async def report_overdue(session: Session, glass: bytes) -> Committed:
-    """Report on the chain that an emergency's review is overdue. Any identity may; nodes also do so automatically."""
+    """Report on the chain that an emergency's review is overdue. Any identity may; nodes also do so automatically.
+
+    Args:
+        glass: The emergency's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `emergency.unknown`, `emergency.not_overdue`, `emergency.reported_already`, and as `Session.submit`.
+    """
     return await session.act("emergency.report_overdue", emergency.ReportOverdue(glass))
 
 
 async def glass_of(session: Session, glass: bytes) -> emergency.Glass | None:
-    """Return an emergency from certified state, or None if it is unknown."""
+    """Return an emergency from certified state, or None if it is unknown.
+
+    Args:
+        glass: The emergency's id.
+
+    Returns:
+        The state entry, or None.
+    """
     return await session.state(emergency.GLASSES, glass)
 
 
@@ -120,6 +170,13 @@ async def notices_of(rpc: RpcClient, subject: bytes) -> list[Notice]:
     They cover emergencies and their reviews, records written without a basis, and corrections of records that the
     subject owns or has read. Alarms about too many declarations go to the clinician and institution, and name no
     emergency.
+
+    Args:
+        rpc: The client for a node.
+        subject: The id of the patient, clinician or institution.
+
+    Returns:
+        The notifications.
     """
     found: list[Notice] = []
     kinds = (

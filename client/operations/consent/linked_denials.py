@@ -96,7 +96,17 @@ async def keep_up(
 
 
 async def drop_copies(session: Session, other: bytes) -> tuple[bytes, ...]:
-    """Revoke all denials that were copied from `other` to the session's account, and return their ids."""
+    """Revoke all denials that were copied from `other` to the session's account, and return their ids.
+
+    Args:
+        other: The linked account's id.
+
+    Returns:
+        The ids of the revoked consents.
+
+    Raises:
+        Refused: `consent.unknown`, `consent.already_revoked`, `consent.not_the_patient`, and as `Session.submit`.
+    """
     mine, here = await _copies(session, other, session.identity), await _consents(session, session.identity)
     now_ms = await session.tip_ms()
     done = await _put_right(session, other, mine, here, [], now_ms, 0)

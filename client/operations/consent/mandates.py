@@ -20,7 +20,19 @@ def mandate(
     not_after_ms: int,
     compartments: Sequence[bytes] | None = None,
 ) -> mandates.IssueMandate:
-    """Build a mandate without its countersignature. If `compartments` is None, it covers all of them."""
+    """Build a mandate without its countersignature.
+
+    Args:
+        patient: The patient's id.
+        reader: The id of the identity that may read.
+        purposes: The permitted purpose of use codes.
+        not_before_ms: The start time, in milliseconds since 1970.
+        not_after_ms: The expiry time, in milliseconds since 1970.
+        compartments: The ids of the compartments that it covers. None means all.
+
+    Returns:
+        The body with a new id, for `issue`.
+    """
     named = None if compartments is None else list(compartments)
     return mandates.IssueMandate(
         new_id(), patient, reader, list(purposes), named, not_before_ms, not_after_ms, None
@@ -28,10 +40,32 @@ def mandate(
 
 
 async def issue(session: Session, body: mandates.IssueMandate, countersigner: Wallet) -> Committed:
-    """Issue a mandate, countersigned locally with the wallet of another institution that is not the reader's."""
+    """Issue a mandate, countersigned locally with the wallet of another institution that is not the reader's.
+
+    Args:
+        body: The result of `mandate`.
+        countersigner: The other institution's wallet.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.role_missing`, `attestation.missing`, `attestation.not_independent`, `mandate.id_taken`,
+            `records.not_a_patient`, `consent.*`, `mandate.too_many`, and as `Session.submit`.
+    """
     return await session.act("mandate.issue", attested(session, "mandate.issue", body, countersigner))
 
 
 async def withdraw(session: Session, identifier: bytes) -> Committed:
-    """Withdraw a mandate. From that block on, it authorises no access."""
+    """Withdraw a mandate. From that block on, it authorises no access.
+
+    Args:
+        identifier: The mandate's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `mandate.unknown`, `mandate.not_yours`, `mandate.withdrawn_already`, and as `Session.submit`.
+    """
     return await session.act("mandate.withdraw", mandates.WithdrawMandate(identifier))

@@ -19,7 +19,14 @@ SHARED_VERSION_MIN: Final = 4
 
 
 async def preferences_of(session: Session, patient: bytes) -> preferences.Preferences:
-    """Return a patient's preferences. Any that was never set is False."""
+    """Return a patient's preferences. Any that was never set is False.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        The preferences from certified state.
+    """
     return await session.state(preferences.PREFERENCES, patient) or preferences.DEFAULTS
 
 
@@ -40,6 +47,9 @@ async def set_preferences(
 
     Returns:
         The resulting preferences and the committed transaction.
+
+    Raises:
+        Refused: `consent.not_the_patient`, and as `Session.submit`.
     """
     body = preferences.ChangePreferences(emergency_deny, opt_out, summary_opt_out)
     if await shared_version(session) < SHARED_VERSION_MIN:

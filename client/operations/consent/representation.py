@@ -42,7 +42,14 @@ class TakenOver:
 async def account_of(session: Session, patient: bytes) -> representation.Account:
     """Return a patient's managing organisation and representatives from certified state.
 
-    Raises Refused `identity.unknown`.
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        The account's state.
+
+    Raises:
+        Refused: `identity.unknown`.
     """
     await session.identity_of(patient)
     return await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, patient))
@@ -56,7 +63,20 @@ async def appointment(
     *,
     patient: bytes | None = None,
 ) -> representation.Appoint:
-    """Build an appointment without a countersignature. Pass `patient` if the managing organisation makes it."""
+    """Build an appointment without a countersignature.
+
+    Args:
+        who: The representative's id.
+        capacity: Whether the representative is a delegate or a guardian.
+        not_after_ms: The expiry time, in milliseconds since 1970.
+        patient: The patient's id, if the managing organisation makes the appointment.
+
+    Returns:
+        The body, for `appoint`.
+
+    Raises:
+        Refused: `identity.unknown`.
+    """
     whose = patient or session.identity
     changes = (await account_of(session, whose)).changes
     return representation.Appoint(whose, who, capacity, not_after_ms, changes, None)
@@ -68,6 +88,18 @@ async def appoint(
     """Appoint a delegate or guardian.
 
     A managing organisation can appoint only guardians, and needs a `countersigner`.
+
+    Args:
+        body: The result of `appointment`.
+        countersigner: The wallet that countersigns, if one is required.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `records.not_a_patient`, `representation.not_the_patient`, `representation.bad_representative`,
+            `representation.out_of_date`, `representation.bad_period`, `representation.not_a_quarter_day`,
+            `representation.too_many`, and as `Session.submit`.
     """
     if countersigner is not None:
         body = attested(session, "representation.appoint", body, countersigner)
@@ -80,6 +112,12 @@ async def entrust(session: Session, institution: bytes) -> None:
 
     An existing appointment is renewed if less than LEASE_LEFT_MS_MIN remains. Before protocol version 3 no
     appointment is needed, and this does nothing.
+
+    Args:
+        institution: The managing organisation's id.
+
+    Raises:
+        Refused: as `appoint`.
     """
     if await shared_version(session) < SHARED_VERSION_MIN:
         return
@@ -98,7 +136,18 @@ async def entrust(session: Session, institution: bytes) -> None:
 
 
 async def dismiss(session: Session, who: bytes, *, patient: bytes | None = None) -> Committed:
-    """Dismiss a representative as the patient, or resign as the representative of `patient`."""
+    """Dismiss a representative as the patient, or resign as the representative of `patient`.
+
+    Args:
+        who: The representative's id.
+        patient: The patient's id, if the representative resigns.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `representation.not_the_patient`, `representation.not_appointed`, and as `Session.submit`.
+    """
     return await session.act(
         "representation.dismiss", representation.Dismiss(patient or session.identity, who), certified=True
     )
@@ -124,6 +173,10 @@ async def take_over(
 
     Returns:
         The new wallet, its session and the committed transaction.
+
+    Raises:
+        Refused: `identity.bad_proof`, `identity.key_taken`, `records.*`, `takeover.epochs_incomplete`,
+            `takeover.classes_incomplete`, and as `Session.submit`.
     """
     patient = session.identity
     fresh = fresh.speaking_for(patient)
@@ -156,7 +209,18 @@ async def _hidden_anew(session: Session, fresh: Wallet) -> list[bytes]:
 
 
 async def new_key_proof(session: Session, patient: bytes, fresh: Wallet) -> bytes:
-    """Return the new wallet's signature that it accepts the patient's account in its current generation."""
+    """Return the new wallet's signature that it accepts the patient's account in its current generation.
+
+    Args:
+        patient: The patient's id.
+        fresh: The patient's new wallet.
+
+    Returns:
+        The signature.
+
+    Raises:
+        Refused: `identity.unknown`.
+    """
     return fresh.signing.sign(
         takeover.takeover_digest(
             chain_id=session.chain_id,

@@ -86,6 +86,10 @@ async def make_key(
 
     Returns:
         The key's id, each holder's encrypted share (to give to the holder) and the committed transaction.
+
+    Raises:
+        Refused: `summary.switched_off`, `identity.not_an_institution`, `summary.id_taken`, `summary.bad_key`,
+            `summary.not_employed`, and as `Session.submit`.
     """
     key = new_id()
     secret = make_compartment(PERSONS, len(holders))
@@ -139,7 +143,18 @@ async def place(
 
 
 async def withdraw(session: Session, patient: bytes, institution: bytes) -> Committed:
-    """Withdraw an emergency summary, as the institution or as an identity that may place one."""
+    """Withdraw an emergency summary, as the institution or as an identity that may place one.
+
+    Args:
+        patient: The patient's id.
+        institution: The id of the institution that holds the summary.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `records.not_yours`, `summary.unknown`, and as `Session.submit`.
+    """
     return await session.act("summary.withdraw", summaries.WithdrawSummary(patient, institution))
 
 
@@ -154,6 +169,15 @@ async def open_offline(
 ) -> OpenedSummary:
     """Decrypt a patient's emergency summary without a quorum. The institution's node logs the access before it
     responds.
+
+    Args:
+        node: The client for the institution's node.
+        chain_id: The network's 32-byte id.
+        institution: The id of the institution that holds the summary.
+        patient: The patient's id.
+        reason: The coded reason.
+        persons: The opening and the second clinician, who must both hold key shares.
+        now_ms: The time of access, in milliseconds since 1970.
 
     Returns:
         The summary, and the signed log entry for `report`.
@@ -220,11 +244,32 @@ async def report(session: Session, given: Given, returned_ms: int) -> Committed:
     """Report offline emergency access to the ledger from the clinicians' copy of the log entry.
 
     The node also reports it.
+
+    Args:
+        given: The signed log entry from `open_offline`.
+        returned_ms: When the connection to the network returned, in milliseconds since 1970.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `summary.not_yours`, `summary.bad_entry`, `summary.out_of_order`, `summary.bad_times`, and as
+            `Session.submit`.
     """
     body = summaries.ReportOpening(given.entry, given.institution_key, given.signature, returned_ms)
     return await session.act("summary.report", body)
 
 
 def entry_from(raw: bytes) -> summaries.SummaryOpening:
-    """Decode an offline emergency access log entry. Raises Refused `codec.*`."""
+    """Decode an offline emergency access log entry.
+
+    Args:
+        raw: The encoded entry.
+
+    Returns:
+        The entry.
+
+    Raises:
+        Refused: `codec.*`.
+    """
     return codec.decode(raw, summaries.SummaryOpening, ENTRY_BYTES_MAX)

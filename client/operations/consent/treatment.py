@@ -16,7 +16,16 @@ def relationship(
 ) -> treatment.AttestTreatment:
     """Build a treatment attestation without its witness.
 
-    If `practitioners` is None, it covers all the institution's staff.
+    Args:
+        patient: The patient's id.
+        not_after_ms: When the relationship ends, in milliseconds since 1970.
+        practitioners: The ids of the treating staff. None means all the institution's staff.
+
+    Returns:
+        The body of `treatment.attest`, with a new id.
+
+    Raises:
+        Refused: `codec.malformed` if there are too many practitioners.
     """
     way = "use `teams.form` to create a team of any size, or pass None for all staff"
     require_at_most(practitioners, treatment.PRACTITIONERS_MAX, "practitioners", way)
@@ -45,6 +54,10 @@ async def attest(
 
     Returns:
         The relationship's id and the committed transaction.
+
+    Raises:
+        Refused: `attestation.not_independent`, `attestation.missing`, `identity.not_an_institution`,
+            `records.not_a_patient`, `treatment.*`, and as `Session.submit`.
     """
     body = relationship(patient, not_after_ms, practitioners)
     if witness is not None:
@@ -53,5 +66,15 @@ async def attest(
 
 
 async def end(session: Session, relationship: bytes) -> Committed:
-    """End a treatment relationship, as the institution or the patient."""
+    """End a treatment relationship, as the institution or the patient.
+
+    Args:
+        relationship: The relationship's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `treatment.unknown`, `treatment.not_yours`, `treatment.ended_already`, and as `Session.submit`.
+    """
     return await session.act("treatment.end", treatment.EndTreatment(relationship))

@@ -63,14 +63,34 @@ class Draft(msgspec.Struct, frozen=True):
 
 
 def bare(operation: str, body: codec.Wire) -> codec.Wire:
-    """Return an operation body without its co-signature, which is the form that is signed."""
+    """Return an operation body without its co-signature, which is the form that is signed.
+
+    Args:
+        operation: The name of an operation that takes a co-signature (a key of FIELDS).
+        body: The operation's body.
+
+    Returns:
+        A copy of the body whose co-signature is None.
+    """
     return msgspec.structs.replace(body, **{FIELDS[operation]: None})
 
 
 def attest(
     chain_id: bytes, sender: bytes, operation: str, body: codec.Wire, signer: Wallet, who: bytes | None = None
 ) -> Attestation:
-    """Co-sign an operation body. `who` is the identity that the signer's key signs for, by default its own."""
+    """Co-sign an operation body.
+
+    Args:
+        chain_id: The network's 32-byte id.
+        sender: The identity that will submit the operation.
+        operation: The name of an operation that takes a co-signature (a key of FIELDS).
+        body: The operation's body.
+        signer: The co-signer's wallet.
+        who: The identity that `signer` signs for. The default is its own.
+
+    Returns:
+        The co-signature.
+    """
     digest = attestation_digest(
         chain_id=chain_id, sender=sender, operation=operation, body=bare(operation, body)
     )
@@ -80,26 +100,66 @@ def attest(
 def attested(
     session: Session, operation: str, body: codec.Wire, signer: Wallet, who: bytes | None = None
 ) -> Any:
-    """Return the body of the session's operation with `signer`'s co-signature added."""
+    """Return the body of the session's operation with `signer`'s co-signature added.
+
+    Args:
+        operation: The name of an operation that takes a co-signature (a key of FIELDS).
+        body: The operation's body.
+        signer: The co-signer's wallet.
+        who: The identity that `signer` signs for. The default is its own.
+
+    Returns:
+        A copy of the body that is ready to submit.
+    """
     signed = attest(session.chain_id, session.identity, operation, body, signer, who)
     return msgspec.structs.replace(body, **{FIELDS[operation]: signed})
 
 
 def drafted(session: Session, operation: str, body: codec.Wire) -> Draft:
-    """Create a draft of the session's operation for another party to co-sign."""
+    """Create a draft of the session's operation for another party to co-sign.
+
+    Args:
+        operation: The name of an operation that takes a co-signature (a key of FIELDS).
+        body: The operation's body.
+
+    Returns:
+        The unsigned draft, for `sign_draft`.
+    """
     raw = codec.encode(bare(operation, body))
     return Draft(DRAFT_FORMAT, Hex32(session.chain_id), Hex16(session.identity), operation, raw)
 
 
 def sign_draft(draft: Draft, signer: Wallet, who: bytes | None = None) -> Draft:
-    """Return the draft with `signer`'s co-signature added."""
+    """Return the draft with `signer`'s co-signature added.
+
+    Args:
+        draft: The draft.
+        signer: The co-signer's wallet.
+        who: The identity that `signer` signs for. The default is its own.
+
+    Returns:
+        A signed copy, for `submit_draft`.
+
+    Raises:
+        Refused: `attestation.wrong_draft`, `codec.*`.
+    """
     signed = attest(bytes(draft.chain_id), bytes(draft.sender), draft.operation, _body(draft), signer, who)
     value = Signature(Hex16(signed.identity), Hex32(signed.key), Hex64(signed.signature))
     return msgspec.structs.replace(draft, attestation=value)
 
 
 async def submit_draft(session: Session, draft: Draft) -> Committed:
-    """Submit a co-signed draft as its sender. Raises Refused `attestation.missing` or `attestation.wrong_draft`."""
+    """Submit a co-signed draft as its sender.
+
+    Args:
+        draft: The result of `sign_draft`.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `attestation.missing`, `attestation.wrong_draft`, and the operation's own errors.
+    """
     if (bytes(draft.chain_id), bytes(draft.sender)) != (session.chain_id, session.identity):
         raise Refused(
             "attestation.wrong_draft", "the draft was made by another sender, or for another network"
@@ -113,17 +173,44 @@ async def submit_draft(session: Session, draft: Draft) -> Committed:
 
 
 def describe_draft(draft: Draft) -> list[str]:
-    """Describe a draft's effect in readable lines. Raises Refused `attestation.wrong_draft` or `codec.*`."""
+    """Describe a draft's effect in readable lines.
+
+    Args:
+        draft: The draft.
+
+    Returns:
+        The lines to show to the co-signer.
+
+    Raises:
+        Refused: `attestation.wrong_draft` or `codec.*`.
+    """
     return descriptions.describe_operation(registry.operation(draft.operation, _body(draft)))
 
 
 def draft_to_json(draft: Draft) -> bytes:
-    """Encode a draft as a JSON file."""
+    """Encode a draft as a JSON file.
+
+    Args:
+        draft: The draft.
+
+    Returns:
+        The file's content.
+    """
     return msgspec.json.format(encode_json(draft), indent=2) + b"\n"
 
 
 def draft_from_json(raw: bytes) -> Draft:
-    """Parse a draft from JSON. Raises Refused `attestation.wrong_draft` or `codec.newer_version`."""
+    """Parse a draft from JSON.
+
+    Args:
+        raw: The content of a file from `draft_to_json`.
+
+    Returns:
+        The draft. Its co-signature is not verified.
+
+    Raises:
+        Refused: `attestation.wrong_draft` or `codec.newer_version`.
+    """
     refuse_newer(raw, "the draft", DRAFT_FORMAT)
     try:
         draft = decode_json(raw, Draft)

@@ -65,7 +65,11 @@ class File(msgspec.Struct, frozen=True):
 
 
 def new_key() -> SigningKey:
-    """Generate a one-time key for a state object. Any holder of its 32-byte `seed` can sign for that object."""
+    """Generate a one-time key for a state object. Any holder of its 32-byte `seed` can sign for that object.
+
+    Returns:
+        A random signing key.
+    """
     return SigningKey(random(SEED_BYTES))
 
 
@@ -99,7 +103,14 @@ def sign(
 
 
 def write(carried: Carried[Any]) -> bytes:
-    """Encode a relayed operation as one line of JSON."""
+    """Encode a relayed operation as one line of JSON.
+
+    Args:
+        carried: The signed relayed operation.
+
+    Returns:
+        The file's content, for `read`.
+    """
     raw = codec.encode(carried.body)
     return encode_json(File(FORMAT, Hex32(carried.chain_id), carried.operation, Hex32(carried.key), raw))
 
@@ -107,6 +118,14 @@ def write(carried: Carried[Any]) -> bytes:
 def read(raw: bytes, operation: str, kind: type[_W]) -> Carried[_W]:
     """Parse a relayed operation of the expected name and verify its signature. The ledger checks that the key belongs
     to the object.
+
+    Args:
+        raw: The content of a file from `write`.
+        operation: The expected operation name.
+        kind: The type of the operation's body.
+
+    Returns:
+        The relayed operation.
 
     Raises:
         Refused: `carried.wrong_file`, `carried.bad_signature`, `codec.newer_version`, or `codec.*` for the body.
@@ -129,7 +148,14 @@ def read(raw: bytes, operation: str, kind: type[_W]) -> Carried[_W]:
 
 
 def require_signed(carried: Carried[Any]) -> None:
-    """Verify a relayed operation's signature. Raises Refused `carried.bad_signature`."""
+    """Verify a relayed operation's signature.
+
+    Args:
+        carried: The signed relayed operation.
+
+    Raises:
+        Refused: `carried.bad_signature`.
+    """
     act = carried.act
     digest = _digest(
         carried.chain_id, carried.operation, carried.key, act.carrier, act.not_after, carried.body
@@ -140,6 +166,12 @@ def require_signed(carried: Carried[Any]) -> None:
 
 async def hand_in(session: Session, carried: Carried[Any]) -> Committed:
     """Submit a relayed operation as the session's identity, which is charged for it.
+
+    Args:
+        carried: The signed relayed operation.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `genesis.wrong_network`, `carried.other_carrier`, and the operation's own errors.

@@ -54,7 +54,14 @@ class Member:
 async def member_of(client: RpcClient) -> Member:
     """Return the institution that a node claims to belong to. A false claim is detected when its tag proof fails.
 
-    Raises Refused `patients.disabled` if the node belongs to no institution.
+    Args:
+        client: The client for the node.
+
+    Returns:
+        The institution's id with the client.
+
+    Raises:
+        Refused: `patients.disabled` if the node belongs to no institution.
     """
     institution = (await client.status())["institution"]
     if not isinstance(institution, str):
@@ -63,7 +70,11 @@ async def member_of(client: RpcClient) -> Member:
 
 
 async def all_members(session: Session) -> list[Member]:
-    """Return every institution that runs a validator, reached through the session's node."""
+    """Return every institution that runs a validator, reached through the session's node.
+
+    Returns:
+        Each institution's id with a client for it.
+    """
     return [Member(*one) for one in (await institutions.discover(session.rpc)).items()]
 
 
@@ -107,9 +118,15 @@ class Shown:
 
 
 async def tag_key(session: Session) -> TagKey:
-    """Return the public OPRF key for national identifiers from the session's node. Raises Refused `patients.no_key`.
+    """Return the public OPRF key for national identifiers from the session's node.
 
     Only that node is trusted for this, because with a forged key the directory lookups would reveal the identifier.
+
+    Returns:
+        The public key, with its members and threshold.
+
+    Raises:
+        Refused: `patients.no_key`.
     """
     return tag_keys.combine(await _deals(session), lambda who, key: True)
 
@@ -122,6 +139,9 @@ async def deal(session: Session, members: Sequence[bytes], threshold: int, *, fr
         members: The institutions that will hold shares.
         threshold: The number of members needed to compute a tag.
         fresh: Whether to generate a new secret. Otherwise an existing key is reshared and all tags stay valid.
+
+    Returns:
+        The signed contribution, for `install`.
 
     Raises:
         Refused: `patients.bad_plan`, `patients.not_a_dealer`.
@@ -141,7 +161,15 @@ async def deal(session: Session, members: Sequence[bytes], threshold: int, *, fr
 async def install(session: Session, deals: Sequence[Deal], *, replace: bool = False) -> TagKey:
     """Combine the members' contributions, install the key on the institution's own node, and return it.
 
-    With `replace`, a key with a different secret is overwritten, and all patients must then be registered again.
+    Args:
+        deals: The members' results of `deal`.
+        replace: Whether to overwrite a key that has a different secret. All patients must then be registered again.
+
+    Returns:
+        The public key.
+
+    Raises:
+        Refused: `patients.*`, `rpc.*`.
     """
     key = tag_keys.combine(deals, lambda who, key: True)
     await rpc.install_key(session.rpc, deals, replace=replace)
@@ -154,9 +182,17 @@ async def install(session: Session, deals: Sequence[Deal], *, replace: bool = Fa
 async def tag(
     session: Session, number: OfficialNumber, members: Sequence[Member], use: str
 ) -> tuple[bytes, tuple[Fault, ...]]:
-    """Compute a national identifier's tag for one use. Return it with the members that failed.
+    """Compute a national identifier's tag for one use.
 
     Only as many members as needed are asked; others are added if one fails or is slow.
+
+    Args:
+        number: The national identifier.
+        members: The institutions to ask, as from `all_members`.
+        use: The label of the use. Each use gives a different tag.
+
+    Returns:
+        The tag, and the members that failed with their errors.
 
     Raises:
         Refused: `patients.no_key`, or `patients.too_few_parts` with the reasons.
@@ -253,7 +289,14 @@ async def register(
 
 
 async def forget(session: Session, patient: bytes) -> int:
-    """Remove a patient from this institution's directory. Return the number of identifiers removed."""
+    """Remove a patient from this institution's directory.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        The number of identifiers removed.
+    """
     return await rpc.forget(session.rpc, patient)
 
 
@@ -261,13 +304,26 @@ async def forget(session: Session, patient: bytes) -> int:
 
 
 async def seen(session: Session, member: Member) -> rpc.SeenValue:
-    """Return how many identifiers an institution has registered for the session's patient, and who searched for
-    them."""
+    """Return how many identifiers an institution has registered for the session's patient, and who searched for them.
+
+    Args:
+        member: The institution to ask.
+
+    Returns:
+        The institution's own report.
+    """
     return await rpc.seen(member.rpc, _asker(session), member.institution, session.clock_ms)
 
 
 async def withdraw(session: Session, member: Member) -> int:
-    """Remove the session's patient from an institution's directory. Return the number of identifiers removed."""
+    """Remove the session's patient from an institution's directory.
+
+    Args:
+        member: The institution to ask.
+
+    Returns:
+        The number of identifiers removed.
+    """
     return await rpc.withdraw(member.rpc, _asker(session), member.institution, session.clock_ms)
 
 
@@ -280,8 +336,16 @@ def card(
 ) -> str:
     """Create a signed, short-lived card that the session's patient presents at reception.
 
-    `reader` restricts it to one institution. It is valid for `ttl_ms` from `now_ms`, by default the session's
-    clock. Raises Refused `patients.bad_card` if `ttl_ms` is out of range.
+    Args:
+        ttl_ms: The validity period in milliseconds, at most `cards.CARD_TTL_MS`.
+        reader: The only institution that may use the card. None means any.
+        now_ms: The start of the period, in milliseconds since 1970. The default is the session's clock.
+
+    Returns:
+        The card's text.
+
+    Raises:
+        Refused: `patients.bad_card` if `ttl_ms` is out of range.
     """
     if not 0 < ttl_ms <= cards.CARD_TTL_MS:
         raise Refused(
@@ -292,7 +356,14 @@ def card(
 
 
 async def leave_card(session: Session, text: str) -> str:
-    """Deposit a card on the session's node and return the one-time key that retrieves it."""
+    """Deposit a card on the session's node and return the one-time key that retrieves it.
+
+    Args:
+        text: The result of `card`.
+
+    Returns:
+        The one-time key, for `take_card`.
+    """
     key = cards.new_one_time_key()
     await rpc.leave_card(session.rpc, cards.one_time_key_hash(key), text)
     return key
@@ -303,6 +374,12 @@ async def leave_card(session: Session, text: str) -> str:
 
 async def read_card(session: Session, text: str) -> Shown:
     """Read a patient's card and check whether it proves their presence.
+
+    Args:
+        text: The card's text.
+
+    Returns:
+        The patient's id, whether the card proves presence, and why. An expired card does not raise an error.
 
     Raises:
         Refused: `patients.bad_card`, `genesis.wrong_network`, `identity.unknown`.
@@ -326,7 +403,18 @@ async def read_card(session: Session, text: str) -> Shown:
 
 
 async def take_card(session: Session, one_time_key: str, members: Sequence[Member]) -> Shown:
-    """Retrieve and read the card behind a one-time key. Raises Refused `patients.unknown_card`, and as `read_card`."""
+    """Retrieve and read the card behind a one-time key.
+
+    Args:
+        one_time_key: The key from `leave_card`.
+        members: The institutions to ask, as from `all_members`.
+
+    Returns:
+        The same result as `read_card`.
+
+    Raises:
+        Refused: `patients.unknown_card`, and as `read_card`.
+    """
     place = cards.one_time_key_hash(one_time_key)
 
     async def take(member: Member) -> str | None:

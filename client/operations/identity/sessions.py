@@ -12,6 +12,17 @@ async def begin(session: Session, practitioner: bytes, shift: Wallet, not_after_
     """Authorise the `shift` wallet to sign for an employee until `not_after_ms`, at most twelve hours ahead.
 
     `session` is the employer's. The practitioner then uses `Session(rpc, genesis, shift, sender=practitioner)`.
+
+    Args:
+        practitioner: The practitioner's id.
+        shift: The wallet with the session key.
+        not_after_ms: The expiry time, in milliseconds since 1970.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: as `admit`.
     """
     digest = sessions.session_digest(
         chain_id=session.chain_id,
@@ -28,12 +39,34 @@ async def admit(
 ) -> Committed:
     """Authorise a session key that is held elsewhere, such as in the practitioner's browser.
 
-    `proof` is that key's signature over `contracts.people.sessions.session_digest`.
+    Args:
+        practitioner: The practitioner's id.
+        key: The public session key.
+        not_after_ms: The expiry time, in milliseconds since 1970, at most twelve hours ahead.
+        proof: The key's signature over `contracts.people.sessions.session_digest`.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.not_the_sponsor`, `session.bad_period`, `identity.bad_proof`, `identity.key_taken`,
+            `session.too_many`, and as `Session.submit`.
     """
     body = sessions.BeginSession(practitioner, key, not_after_ms, proof)
     return await session.act("session.begin", body, certified=True)
 
 
 async def end(session: Session, practitioner: bytes, key: bytes) -> Committed:
-    """Revoke a session key before it expires, as the employer or the practitioner."""
+    """Revoke a session key before it expires, as the employer or the practitioner.
+
+    Args:
+        practitioner: The practitioner's id.
+        key: The public session key.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.not_the_sponsor`, `session.unknown`, and as `Session.submit`.
+    """
     return await session.act("session.end", sessions.EndSession(practitioner, key))

@@ -38,7 +38,12 @@ async def names_of(
 ) -> dict[bytes, Called]:
     """Return the display names that institutions disclose for these practitioners, omitting the rest.
 
-    `patients` are the patients on whose behalf the session asks, by default its own identity.
+    Args:
+        people: The practitioners' ids.
+        patients: The patients on whose behalf the session asks. The default is its own identity.
+
+    Returns:
+        The names by practitioner id. An institution that fails or responds too late is skipped.
     """
     asked = list(dict.fromkeys(people))
     entries = await in_parts(asked, lambda one: session.state(identity.IDENTITIES, one))

@@ -68,10 +68,18 @@ class Contradiction:
 
 
 async def contradictions(rpc: RpcClient, chain_id: bytes, time_ms: int) -> list[Contradiction]:
-    """Return all equivocation evidence on the ledger in reporting order, with proposal status as of block time
-    `time_ms`.
+    """Return all equivocation evidence on the ledger in reporting order.
 
-    Raises Refused `evidence.invalid` if the node returns invalid evidence, or `chain.*` if it lacks events.
+    Args:
+        rpc: The client for a node.
+        chain_id: The network's 32-byte id.
+        time_ms: The block time at which proposal status is evaluated, in milliseconds since 1970.
+
+    Returns:
+        The verified evidence, each with the latest proposal to remove the validator, if any.
+
+    Raises:
+        Refused: `evidence.invalid` if the node returns invalid evidence, or `chain.*` if it lacks events.
     """
     removals = [one for one in await proposals(rpc) if isinstance(one.value.change, RemoveValidator)]
     found: list[Contradiction] = []

@@ -31,7 +31,15 @@ def prove_holder(
 ) -> Holder:
     """Prove possession of a key for a credential about to be issued.
 
-    `subject` defaults to the wallet's own identity.
+    Args:
+        chain_id: The network's 32-byte id.
+        issuer: The issuing institution's id.
+        credential: The id that the credential will have.
+        holder: The wallet with the key.
+        subject: The identity that receives the credential. The default is the wallet's own.
+
+    Returns:
+        The public key and proof, for `issue`.
     """
     digest = credentials.holder_digest(
         chain_id=chain_id, issuer=issuer, credential=credential, subject=subject or holder.identity
@@ -60,6 +68,10 @@ async def issue(
 
     Returns:
         The credential's id and the committed transaction.
+
+    Raises:
+        Refused: `identity.role_missing`, `credential.bad_holder`, `credential.id_taken`, `credential.bad_subject`,
+            `credential.own_employee`, `credential.expired`, and as `Session.submit`.
     """
     credential = identifier or new_id()
     if isinstance(holder, Wallet):
@@ -76,19 +88,44 @@ async def issue(
 
 
 async def revoke(session: Session, credential: bytes) -> Committed:
-    """Revoke a credential. It is invalid from that block on."""
+    """Revoke a credential. It is invalid from that block on.
+
+    Args:
+        credential: The credential's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `credential.unknown`, `credential.not_the_issuer`, `credential.revoked`, and as `Session.submit`.
+    """
     return await session.act("credential.revoke", credentials.RevokeCredential(credential))
 
 
 async def credential_of(session: Session, credential: bytes) -> credentials.Credential | None:
-    """Return a credential from certified state, or None if it is unknown."""
+    """Return a credential from certified state, or None if it is unknown.
+
+    Args:
+        credential: The credential's id.
+
+    Returns:
+        The state entry, even if the credential has expired or was revoked, or None.
+    """
     return await session.state(credentials.CREDENTIALS, credential)
 
 
 async def licence_of(session: Session, subject: bytes, key: bytes | None = None) -> bytes:
     """Return the id of the subject's valid licence with the latest expiry that is bound to `key` (or to any key).
 
-    Raises Refused `credential.unknown` if there is none.
+    Args:
+        subject: The holder's id.
+        key: The public key that the licence must be bound to. None accepts any key.
+
+    Returns:
+        The licence's id.
+
+    Raises:
+        Refused: `credential.unknown` if there is none.
     """
 
     def is_bound(issued: credentials.IssueCredential) -> bool:
@@ -102,7 +139,14 @@ async def licence_of(session: Session, subject: bytes, key: bytes | None = None)
 
 
 async def auditor_of(session: Session, subject: bytes) -> bytes | None:
-    """Return the id of the subject's valid auditor credential with the latest expiry, or None."""
+    """Return the id of the subject's valid auditor credential with the latest expiry, or None.
+
+    Args:
+        subject: The holder's id.
+
+    Returns:
+        The credential's id, or None if the subject has no valid one.
+    """
     return await _lasting(session, subject, credentials.AUDITOR, lambda issued: True)
 
 

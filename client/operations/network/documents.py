@@ -78,16 +78,32 @@ async def publish(
 
 
 async def withdraw(session: Session, digest: bytes) -> Committed:
-    """Withdraw a document of this institution: nodes stop serving it. Raises Refused `documents.unknown`."""
+    """Withdraw a document of this institution: nodes stop serving it.
+
+    Args:
+        digest: The document's digest.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `documents.unknown`, `documents.kept`, and as `Session.submit`.
+    """
     return await session.act("documents.withdraw", Withdraw(digest))
 
 
 async def find(
     source: StateSource, publisher: bytes | None = None, name: str | None = None
 ) -> list[Published]:
-    """List the newest version of each document, including withdrawn ones, optionally filtered by publisher and name.
+    """List the newest version of each document, including withdrawn ones.
 
-    `source` is an `RpcClient`. `about.replaces` identifies the previous version.
+    Args:
+        source: An `RpcClient` or another source of state.
+        publisher: The publishing institution's id. None means all.
+        name: The document's name. None means all.
+
+    Returns:
+        The documents' digests and metadata. `about.replaces` identifies the previous version.
     """
     state = CertifiedState(source)
     publishers = [publisher] if publisher else await state.judge(documents.publishers)
@@ -100,7 +116,15 @@ async def find(
 async def fetch(rpc: RpcClient, digest: bytes) -> tuple[Document, bytes]:
     """Fetch a document's metadata and content from any node, and verify them against the digest.
 
-    Raises Refused `documents.unknown`, `documents.withdrawn` or `documents.other_bytes`.
+    Args:
+        rpc: The client for a node.
+        digest: The document's digest.
+
+    Returns:
+        The metadata and the content.
+
+    Raises:
+        Refused: `documents.unknown`, `documents.withdrawn` or `documents.other_bytes`.
     """
     state = CertifiedState(rpc)
     about = await state.judge(partial(documents.served, document=digest))
@@ -122,6 +146,10 @@ async def adopt(session: Session, name: str, digest: bytes | None) -> Counted:
 
     The institution must run a validator. A document is in force once a quorum of such institutions votes for it.
 
+    Args:
+        name: The name under which the network adopts the document.
+        digest: The document's digest, or None to vote for no document.
+
     Returns:
         The count of matching votes.
 
@@ -133,14 +161,29 @@ async def adopt(session: Session, name: str, digest: bytes | None) -> Counted:
 
 
 async def adopted(source: StateSource) -> list[Adopted]:
-    """Return the documents that the network has adopted, sorted by name."""
+    """Return the documents that the network has adopted, sorted by name.
+
+    Args:
+        source: An `RpcClient` or another source of state.
+
+    Returns:
+        One entry for each name that has a document in force.
+    """
     return await CertifiedState(source).judge(adoption.in_force)
 
 
 async def fetch_adopted(rpc: RpcClient, name: str) -> tuple[bytes, Document, bytes]:
-    """Fetch and verify the document adopted under a name. Return its digest, metadata and content.
+    """Fetch and verify the document adopted under a name.
 
-    Raises Refused `documents.not_adopted`, and as `fetch`, because the publisher may have withdrawn it.
+    Args:
+        rpc: The client for a node.
+        name: The name under which the network adopts the document.
+
+    Returns:
+        The document's digest, metadata and content.
+
+    Raises:
+        Refused: `documents.not_adopted`, and as `fetch`, because the publisher may have withdrawn it.
     """
     digest = next((one.document for one in await adopted(rpc) if one.name == name), None)
     if digest is None:

@@ -54,6 +54,9 @@ class ProposalLine:
 async def propose(session: Session, change: Change) -> tuple[bytes, VoteCounted]:
     """Propose a change, which also counts as the proposer's approval.
 
+    Args:
+        change: The change to the network.
+
     Returns:
         The proposal's id and its vote count.
 
@@ -74,7 +77,18 @@ async def admit(
 ) -> tuple[bytes, VoteCounted]:
     """Propose to admit an institution under a display name, and optionally its validator key in the same vote.
 
-    Requires protocol version 4. Returns and raises like `propose`.
+    Requires protocol version 4.
+
+    Args:
+        name: The institution's display name.
+        institution: The result of `admission`.
+        validator: The public key of its validator. None admits it without one.
+
+    Returns:
+        The proposal's id and its vote count.
+
+    Raises:
+        Refused: as `Session.submit`, such as `governance.proposal_taken`.
     """
     proposal = new_id()
     done = await session.act("governance.admit", Admit(proposal, AdmitMember(name, institution, validator)))
@@ -83,6 +97,13 @@ async def admit(
 
 async def vote(session: Session, proposal: bytes, *, approve: bool = True) -> VoteCounted:
     """Approve or reject a proposal, and return its vote count.
+
+    Args:
+        proposal: The proposal's id.
+        approve: True to approve, or False to reject.
+
+    Returns:
+        The vote count after this vote.
 
     Raises:
         Refused: `governance.outdated` if approving would undo a change made since the proposal, and the ledger's
@@ -96,6 +117,9 @@ async def vote(session: Session, proposal: bytes, *, approve: bool = True) -> Vo
 
 async def withdraw(session: Session, proposal: bytes) -> None:
     """Withdraw the institution's own open proposal. Requires protocol version 4.
+
+    Args:
+        proposal: The proposal's id.
 
     Raises:
         Refused: `governance.not_proposer`, `governance.proposal_closed`, `governance.proposal_unknown`.
@@ -117,7 +141,14 @@ async def _require_current(session: Session, proposal: bytes) -> None:
 
 
 async def proposals(rpc: RpcClient) -> list[ProposalLine]:
-    """Return all certified proposals as the node reports them, oldest first."""
+    """Return all certified proposals as the node reports them, oldest first.
+
+    Args:
+        rpc: The client for a node.
+
+    Returns:
+        Each proposal's id and state entry.
+    """
     lines: list[ProposalLine] = []
     async for item in events_of(rpc, [ballot.PROPOSED.name], None):
         identifier = codec.decode(item.event.data, VoteCounted, EVENT_BYTES_MAX).proposal
@@ -128,12 +159,28 @@ async def proposals(rpc: RpcClient) -> list[ProposalLine]:
 
 
 def admitted(change: AdmitInstitution) -> bytes:
-    """Return the 16-byte id that an institution will have once admitted."""
+    """Return the 16-byte id that an institution will have once admitted.
+
+    Args:
+        change: The result of `admission`.
+
+    Returns:
+        The id, which is derived from the institution's signing key.
+    """
     return identity_of(change.key)
 
 
 def admission(chain_id: bytes, newcomer: Wallet, roles: Sequence[identity.Role]) -> AdmitInstitution:
-    """Build the governance change that admits the wallet's institution with these roles, signed by that wallet."""
+    """Build the governance change that admits the wallet's institution with these roles, signed by that wallet.
+
+    Args:
+        chain_id: The network's 32-byte id.
+        newcomer: The new institution's wallet.
+        roles: The roles that it will have.
+
+    Returns:
+        The change, for `admit` or `propose`.
+    """
     named: list[identity.Role] = sorted(roles)
     point = newcomer.point
     digest = ballot.admission_digest(

@@ -151,7 +151,15 @@ class AccessLine:
 
 
 async def in_parts(items: Iterable[_T], ask: Callable[[_T], Awaitable[_R]]) -> list[_R]:
-    """Await `ask` for each item, READS_AT_ONCE at a time, and return the results in order."""
+    """Await `ask` for each item, READS_AT_ONCE at a time, and return the results in order.
+
+    Args:
+        items: The items.
+        ask: The asynchronous function to call with each item.
+
+    Returns:
+        One result for each item.
+    """
     waiting, found = list(items), []
     for start in range(0, len(waiting), READS_AT_ONCE):
         found += await asyncio.gather(*(ask(one) for one in waiting[start : start + READS_AT_ONCE]))
@@ -161,13 +169,30 @@ async def in_parts(items: Iterable[_T], ask: Callable[[_T], Awaitable[_R]]) -> l
 async def certified_events_of(
     rpc: RpcClient, kinds: Sequence[str], subject: bytes | None, after: Cursor = BEFORE_ALL
 ) -> AsyncIterator[EventAt]:
-    """Yield the certified events after a position. This is the released name of `EventCursor.read`."""
+    """Yield the certified events after a position. This is the released name of `EventCursor.read`.
+
+    Args:
+        rpc: The client for a node.
+        kinds: The names of the event kinds.
+        subject: The id that the events must concern. None means any.
+        after: The position to resume after. The default is the start of the chain.
+
+    Yields:
+        Each event with its position.
+    """
     async for item in EventCursor(rpc, kinds, subject, after=after).read():
         yield item
 
 
 async def certified_height(rpc: RpcClient) -> int:
-    """Return the height of certified state. This is the released name of `RpcClient.certified_height`."""
+    """Return the height of certified state. This is the released name of `RpcClient.certified_height`.
+
+    Args:
+        rpc: The client for a node.
+
+    Returns:
+        The block height.
+    """
     return await rpc.certified_height()
 
 
@@ -183,6 +208,17 @@ async def said_last(
 
     Certified state lags by one block. A read-modify-write based only on it would overwrite a change in the newest
     block.
+
+    Args:
+        rpc: The client for a node.
+        told: The event kind.
+        kind: The payload's type.
+        height: The height at which state was read.
+        subject: The id that the event must concern. None means any.
+        before: The id of the transaction at which to stop. None reads to the end.
+
+    Returns:
+        The decoded payload, or None if there is no such event.
     """
     said = None
     async for item in events_of(rpc, (told.name,), subject, Cursor(height + 1, -1)):
@@ -195,8 +231,14 @@ async def said_last(
 async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
     """Return a patient's records, or those that an institution authored.
 
-    Confirmed records come first, then unconfirmed ones, then those that the patient hid. Each group is oldest
-    first.
+    Confirmed records come first, then unconfirmed ones, then those that the patient hid. Each group is oldest first.
+
+    Args:
+        rpc: The client for a node.
+        subject: The id of the patient or the authoring institution.
+
+    Returns:
+        One entry for each record, including erased and incomplete ones, whose `visible` is False.
     """
     lines: list[RecordLine] = []
     of_patient: dict[bytes, list[bytes]] = {}
@@ -321,6 +363,13 @@ async def consents_of(rpc: RpcClient, subject: bytes) -> list[ConsentLine]:
 
     A delegated consent is shown as revoked if its parent is, even if the subject got no event for that. For a
     patient, an account claim revokes all earlier permits.
+
+    Args:
+        rpc: The client for a node.
+        subject: The id of the patient or the grantee.
+
+    Returns:
+        One summary for each consent, including revoked and expired ones.
     """
     lines: dict[bytes, ConsentLine] = {}
     kinds = (consent.GRANTED.name, consent.REVOKED.name, delegation.PASSED_ON.name, takeover.COMPLETED.name)
@@ -403,6 +452,13 @@ async def accesses_of(rpc: RpcClient, subject: bytes) -> list[AccessLine]:
 
     It has every allow and deny verdict, with the custodians' attested releases. `disclosures.consult` returns a
     patient's log with proof of completeness.
+
+    Args:
+        rpc: The client for a node.
+        subject: The id of the patient, reader or institution.
+
+    Returns:
+        One entry for each verdict.
     """
     lines: dict[tuple[bytes, int, int], AccessLine] = {}
     async for item in events_of(rpc, (accounting.DECIDED.name, accounting.RELEASED.name), subject):

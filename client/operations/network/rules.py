@@ -43,13 +43,24 @@ class Overview:
 
 
 async def shared_version(session: Session) -> int:
-    """Return the protocol version (the version of the shared contracts) that the network runs."""
+    """Return the protocol version (the version of the shared contracts) that the network runs.
+
+    Returns:
+        The version in force at the time of the newest block.
+    """
     time_ms = await session.tip_ms()
     return await CertifiedState(session.rpc).judge(lambda state: rules.shared_version(state, time_ms))
 
 
 async def overview(rpc: RpcClient) -> Overview:
-    """Return the active contract versions and the scheduled and recently lapsed upgrades."""
+    """Return the active contract versions and the scheduled and recently lapsed upgrades.
+
+    Args:
+        rpc: The client for a node.
+
+    Returns:
+        The versions and upgrades as of the newest block's time.
+    """
     time_ms = int((await rpc.status())["tip_time_ms"])
 
     def look(state: StateReader) -> Overview:
@@ -68,7 +79,12 @@ async def overview(rpc: RpcClient) -> Overview:
 async def agree(session: Session) -> VoteCounted:
     """Propose to enable upgrades on a first-release network, or approve an open proposal to do so.
 
-    Raises Refused `rules.in_force_already`, `rules.other_settings` or `governance.*`.
+    Returns:
+        The proposal's vote count.
+
+    Raises:
+        Refused: `rules.in_force_already`, `rules.other_settings`, `governance.*`, `identity.bad_proof`,
+            `identity.not_an_institution`, and as `Session.submit`.
     """
     if (await overview(session.rpc)).can_switch:
         raise Refused("rules.in_force_already", rules.SHARED)
@@ -92,9 +108,19 @@ async def agree(session: Session) -> VoteCounted:
 
 
 async def switch(session: Session, name: str, version: int, from_ms: int) -> SwitchChanged:
-    """Propose or approve activating a contract version from block time `from_ms`, and return the proposal's status.
+    """Propose or approve activating a contract version.
 
-    Version 0 deactivates the application.
+    Args:
+        name: The name of the application or the shared contracts.
+        version: The version to activate. Version 0 deactivates the application.
+        from_ms: The block time of activation, in milliseconds since 1970.
+
+    Returns:
+        The proposal's status.
+
+    Raises:
+        Refused: `rules.too_many`, `governance.no_validator`, `rules.bad_time`, `rules.no_way_back`,
+            `rules.in_force_already`, `rules.other_time`, `rules.approved_already`, and as `Session.submit`.
     """
     done = await session.act("rules.switch", SwitchRules(name, version, from_ms), certified=True)
     return codec.decode(done.leaf.results[0], SwitchChanged, RESULT_BYTES_MAX)

@@ -24,7 +24,14 @@ _ABOUT: Final = frozenset({"context", "encounter", "patient", "subject"})
 
 
 def said_in(payload: bytes) -> Digest:
-    """Return a digest of a record's content without local ids. Use it only to compare decrypted records locally."""
+    """Return a digest of a record's content without local ids. Use it only to compare decrypted records locally.
+
+    Args:
+        payload: The decrypted record. Anything other than a FHIR JSON resource is hashed unchanged.
+
+    Returns:
+        The digest, for `copies`.
+    """
     try:
         resource = json.loads(payload, parse_float=as_written)
     except (ValueError, RecursionError):
@@ -41,19 +48,37 @@ def said_in(payload: bytes) -> Digest:
 
 
 def as_written(number: str) -> dict[str, str]:
-    """Preserve a JSON decimal's exact text, because 1.0 and 1.00 are different measurements."""
+    """Preserve a JSON decimal's exact text, because 1.0 and 1.00 are different measurements.
+
+    Args:
+        number: The decimal's text, as `json.loads` passes it to `parse_float`.
+
+    Returns:
+        A dictionary that holds the text under the empty key.
+    """
     return {"": number}
 
 
 def in_one_form(resource: Mapping[str, Any]) -> str:
-    """Serialise a resource as canonical JSON, with sorted keys and no whitespace."""
+    """Serialise a resource as canonical JSON, with sorted keys and no whitespace.
+
+    Args:
+        resource: The parsed resource.
+
+    Returns:
+        The JSON text.
+    """
     return json.dumps(resource, sort_keys=True, separators=(",", ":"))
 
 
 async def copies(session: Session, said: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     """Map each record that duplicates another author's to the one recorded first.
 
-    `said` maps record ids to `said_in` digests.
+    Args:
+        said: The `said_in` digest of each record, by id.
+
+    Returns:
+        The original record's id for each duplicate's id.
     """
     alike: dict[bytes, list[bytes]] = {}
     for record, digest in said.items():

@@ -29,7 +29,11 @@ HIDDEN_APART: Final = 3
 
 
 async def can_correct(session: Session) -> bool:
-    """Return whether the network's protocol version supports corrections."""
+    """Return whether the network's protocol version supports corrections.
+
+    Returns:
+        True from protocol version SHARED_VERSION_MIN on.
+    """
     return await shared_version(session) >= SHARED_VERSION_MIN
 
 
@@ -66,13 +70,28 @@ async def correct(session: Session, outdated: Mapping[bytes, bytes]) -> dict[byt
 
 
 async def newest(session: Session, named: Sequence[bytes]) -> list[bytes]:
-    """Return the current version of each record, which is the record itself if it was never corrected."""
+    """Return the current version of each record, which is the record itself if it was never corrected.
+
+    Args:
+        named: The records' ids.
+
+    Returns:
+        The ids of the current versions, in the same order.
+    """
     state = CertifiedState(session.rpc)
     return await in_parts(named, lambda record: state.judge(partial(_newest, record=record)))
 
 
 def newest_lines(lines: Sequence[RecordLine], shown: Sequence[RecordLine]) -> list[RecordLine]:
-    """Return the entries of `shown` that no other shown record supersedes."""
+    """Return the entries of `shown` that no other shown record supersedes.
+
+    Args:
+        lines: All entries from `history.records_of`, which link records to their corrections.
+        shown: The entries to filter.
+
+    Returns:
+        The remaining entries, in their original order.
+    """
     parts = {line.record: writing.confirmation_rank(line.written) for line in shown}
     standing = newest_of(parts, {line.record: line.later for line in lines})
     return [line for line in shown if line.record in standing]
@@ -81,9 +100,14 @@ def newest_lines(lines: Sequence[RecordLine], shown: Sequence[RecordLine]) -> li
 def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -> set[bytes]:
     """Return the records of `shown` that no other shown record supersedes.
 
-    `later` maps a record to its correction, and `shown` maps it to its confirmation rank
-    (`writing.confirmation_rank`). An
-    unconfirmed record never supersedes a confirmed one.
+    An unconfirmed record never supersedes a confirmed one.
+
+    Args:
+        shown: Each record's confirmation rank (`writing.confirmation_rank`), by id.
+        later: The id of each record's correction, or None.
+
+    Returns:
+        The ids of the remaining records.
     """
 
     def is_corrected(record: bytes) -> bool:

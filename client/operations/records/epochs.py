@@ -41,6 +41,10 @@ async def begin_epoch(
 
     Returns:
         The wallet with the new secret, and the committed transaction.
+
+    Raises:
+        Refused: `erasure.erased`, `records.not_yours`, `records.patients_own_key`, `records.too_many_epochs`,
+            `records.unknown_compartment`, `records.last_epoch`, `records.key_unchanged`, and as `Session.submit`.
     """
     number, epoch = await current_epoch(session, compartment)
     chosen = list(custodians) if custodians is not None else list(epoch.custodians)

@@ -79,12 +79,32 @@ async def request(
 
 
 async def contest(session: Session, erasure: bytes) -> Committed:
-    """Contest an erasure that an author requested, so that nothing is erased."""
+    """Contest an erasure that an author requested, so that nothing is erased.
+
+    Args:
+        erasure: The erasure's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `erasure.unknown`, `erasure.not_pending`, `erasure.not_yours`, and as `Session.submit`.
+    """
     return await session.submit([operation("erasure.contest", erasure_types.ContestErasure(erasure))])
 
 
 async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.ErasureVerdict, Committed]:
-    """Carry out the institution's own erasure request after its contest period has passed uncontested."""
+    """Carry out the institution's own erasure request after its contest period has passed uncontested.
+
+    Args:
+        erasure: The erasure's id.
+
+    Returns:
+        The ledger's verdict and the committed transaction.
+
+    Raises:
+        Refused: `erasure.not_yours`, `erasure.contestable`, `erasure.too_large`, and as `Session.submit`.
+    """
     body = erasure_types.CarryOutErasure(erasure)
     return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
 
@@ -93,8 +113,13 @@ async def require_unneeded(session: Session, patient: bytes) -> None:
     """Check that the session's institution may destroy its mapping from a pseudonym to a patient.
 
     It may if the ledger does not know the patient, or if the patient is fully erased and this institution retains
-    nothing. Destroying it earlier would lose access to the chart and the account. Raises Refused
-    `erasure.mapping_needed`.
+    nothing. Destroying it earlier would lose access to the chart and the account.
+
+    Args:
+        patient: The patient's id.
+
+    Raises:
+        Refused: `erasure.mapping_needed`.
     """
     if await session.state(identity.IDENTITIES, patient) is None:
         return
@@ -119,9 +144,22 @@ async def hold(
     everything: bool = False,
     identifier: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Place a legal hold on the institution's own records of a patient. Return the hold's id and the transaction.
+    """Place a legal hold on the institution's own records of a patient.
 
-    With `everything`, an authority holds the records of all authors.
+    Args:
+        patient: The patient's id.
+        basis: The legal basis.
+        not_after_ms: When the hold ends, in milliseconds since 1970.
+        compartment: The compartment to hold. None means all.
+        everything: Whether to hold the records of all authors, which only an authority may do.
+        identifier: The hold's id. The default is a random one.
+
+    Returns:
+        The hold's id and the committed transaction.
+
+    Raises:
+        Refused: `identity.role_missing`, `records.not_a_patient`, `retention.id_taken`, `retention.bad_period`,
+            `retention.too_many_holds`, `records.unknown_compartment`, and as `Session.submit`.
     """
     chosen = identifier or new_id()
     body = retention.PlaceHold(chosen, patient, compartment, everything, basis, not_after_ms)
@@ -129,12 +167,33 @@ async def hold(
 
 
 async def lift(session: Session, held: bytes) -> Committed:
-    """Lift a legal hold that the session's institution placed."""
+    """Lift a legal hold that the session's institution placed.
+
+    Args:
+        held: The hold's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `retention.unknown_hold`, `retention.not_yours`, `retention.lifted_already`, and as
+            `Session.submit`.
+    """
     return await session.submit([operation("retention.lift", retention.LiftHold(held))])
 
 
 async def status(session: Session, erasure: bytes) -> erasure_types.Erasure:
-    """Return an erasure from certified state. Raises Refused `erasure.unknown`."""
+    """Return an erasure from certified state.
+
+    Args:
+        erasure: The erasure's id.
+
+    Returns:
+        The erasure's state entry.
+
+    Raises:
+        Refused: `erasure.unknown`.
+    """
     known = await session.state(erasure_types.ERASURES, erasure)
     if known is None:
         raise Refused("erasure.unknown", erasure.hex())
@@ -142,7 +201,14 @@ async def status(session: Session, erasure: bytes) -> erasure_types.Erasure:
 
 
 async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, erasure_types.Erasure]]:
-    """Return a patient's erasure requests with their ids, oldest first."""
+    """Return a patient's erasure requests with their ids, oldest first.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        Pairs of an id and its state entry.
+    """
     found = []
     async for item in events_of(session.rpc, (erasure_types.REQUESTED.name,), patient):
         told = codec.decode(item.event.data, erasure_types.ErasureAsked, RESULT_BYTES_MAX)
@@ -164,7 +230,14 @@ async def _receipt(session: Session, transaction: bytes) -> bytes:
 async def certificate(session: Session, erasure: bytes) -> bytes:
     """Build an erasure's certificate with the attestations made so far. Build it again to include later ones.
 
-    Raises Refused `erasure.unknown` or `receipt.not_certified`.
+    Args:
+        erasure: The erasure's id.
+
+    Returns:
+        The certificate file, for `erasure_certificate.verify_certificate`.
+
+    Raises:
+        Refused: `erasure.unknown` or `receipt.not_certified`.
     """
     known = await status(session, erasure)
     order: bytes | None = None

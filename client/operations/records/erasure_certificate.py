@@ -136,7 +136,17 @@ class Certified:
 
 
 def encode_certificate(certificate: Certificate) -> bytes:
-    """Encode an erasure certificate file and compute its checksum. Raises Refused `codec.*` if it exceeds a limit."""
+    """Encode an erasure certificate file and compute its checksum.
+
+    Args:
+        certificate: The certificate. Its checksum field is replaced.
+
+    Returns:
+        The file's content.
+
+    Raises:
+        Refused: `codec.*` if it exceeds a limit.
+    """
     raw = _with_checksum(codec.encode(certificate))
     codec.decode(raw, Certificate, CERTIFICATE_BYTES_MAX)
     return MAGIC + raw
@@ -145,7 +155,14 @@ def encode_certificate(certificate: Certificate) -> bytes:
 def decode_certificate(raw: bytes) -> Certificate:
     """Decode an erasure certificate file.
 
-    Raises Refused `erasure.bad_certificate`, `codec.newer_version` or other `codec.*`.
+    Args:
+        raw: The file's content.
+
+    Returns:
+        The certificate. Only its checksum is checked; `verify_certificate` checks the receipts.
+
+    Raises:
+        Refused: `erasure.bad_certificate`, `codec.newer_version` or other `codec.*`.
     """
     if raw.startswith(MAGIC_WORDS):
         number = raw[len(MAGIC_WORDS) : len(MAGIC_WORDS) + 4].partition(b"\n")[0]
@@ -170,6 +187,9 @@ def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = Non
         raw: The certificate file.
         genesis: The network's genesis document.
         trusted: As in `ledger.receipt.verify_receipt`.
+
+    Returns:
+        The erasure's scope, outcome, attestations and earlier recipients.
 
     Raises:
         Refused: `erasure.bad_certificate`, and as `verify_receipt`.
@@ -257,7 +277,14 @@ def _key_shares(proved: Proved, attested: dict[bytes, int]) -> KeyShares:
 
 
 def recipients_of(lines: Sequence[Recipient]) -> list[Recipient]:
-    """Merge per-request entries into one entry per reader, oldest first."""
+    """Merge per-request entries into one entry per reader, oldest first.
+
+    Args:
+        lines: The entries, oldest first.
+
+    Returns:
+        At most the last RECIPIENTS_MAX readers, each with their request count and latest request.
+    """
     merged: dict[bytes, Recipient] = {}
     for line in lines:
         earlier = merged.get(line.reader)

@@ -37,6 +37,13 @@ async def readers_of(
     """Return, for each of a patient's records, the decisions that allowed reading it, oldest first.
 
     The author's reads of its own records bypass the ledger and are not listed.
+
+    Args:
+        patient: The patient's id.
+        wanted: The records' state entries by id.
+
+    Returns:
+        The decisions by record id, with an empty tuple if no decision allowed the record.
     """
     places = {known.compartment for known in wanted.values()}
     lines = [

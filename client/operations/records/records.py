@@ -105,7 +105,15 @@ class Imported:
 
 
 def enrolment(session: Session, kind: identities.EnrolledKind, newcomer: Wallet) -> Operation:
-    """Build the operation with which the session's institution enrols a wallet's owner."""
+    """Build the operation with which the session's institution enrols a wallet's owner.
+
+    Args:
+        kind: The kind of identity.
+        newcomer: The wallet to enrol.
+
+    Returns:
+        The `identity.enrol` operation, which is not yet submitted.
+    """
     proof = newcomer.signing.sign(
         identities.enrolment_digest(
             chain_id=session.chain_id,
@@ -139,10 +147,14 @@ async def enrol(session: Session, kind: identities.EnrolledKind, newcomer: Walle
 async def enrol_signed(
     session: Session, signed: Mapping[str, str], kind: identities.EnrolledKind = identities.PATIENT
 ) -> bytes:
-    """Enrol a wallet that is held elsewhere, such as in a browser, and return its id.
+    """Enrol a wallet that is held elsewhere, such as in a browser.
 
-    `signed` has the wallet's `key`, `encryption_key` and `proof` of possession for this institution, in
-    hexadecimal.
+    Args:
+        signed: The wallet's `key`, `encryption_key` and `proof` of possession for this institution, in hexadecimal.
+        kind: The kind of identity.
+
+    Returns:
+        The identity's id, also if this institution had already enrolled it.
 
     Raises:
         Refused: `codec.malformed`, `identity.bad_proof`.
@@ -178,8 +190,8 @@ async def open_compartments(
 ) -> Wallet:
     """Create a patient's compartments for all sensitivity categories. Calling it again resumes after a crash.
 
-    `custodian` alone holds the general compartment. Sensitive compartments get one more custodian than the
-    network's threshold, so that one may be unavailable.
+    `custodian` alone holds the general compartment. Sensitive compartments get one more custodian than the network's
+    threshold, so that one may be unavailable.
 
     Args:
         session: The patient's session on the custodian's node.
@@ -191,6 +203,9 @@ async def open_compartments(
 
     Returns:
         The wallet with its compartment secrets.
+
+    Raises:
+        Refused: `records.*`, `erasure.erased`, and as `Session.submit` and `deliver_shares`.
     """
     opened = await session.state(records.PATIENTS, patient.identity)
     begun = None
@@ -266,7 +281,16 @@ async def deliver_shares(
 async def deliver_begun(
     session: Session, patient: Wallet, begun: Committed, to: Mapping[bytes, RpcClient]
 ) -> None:
-    """Deliver the key shares of epochs that `begun` has just started, once each custodian has certified it."""
+    """Deliver the key shares of epochs that `begun` has just started, once each custodian has certified it.
+
+    Args:
+        patient: The patient's wallet with the new secrets.
+        begun: The transaction that started the epochs.
+        to: The custodians' clients, by institution.
+
+    Raises:
+        Refused: as `deliver_shares`.
+    """
     await deliver_shares(session, patient, to, after=begun.id)
 
 
@@ -365,11 +389,22 @@ async def import_records(
 async def deliver(
     session: Session, patient: bytes, payloads: Sequence[Payload], *, vaults: Sequence[RpcClient] = ()
 ) -> Imported:
-    """Write records for a patient known only by id, as a laboratory does. Returns and raises like `import_records`.
+    """Write records for a patient known only by id, as a laboratory does.
 
     The author cannot tell the sensitive compartments apart, so a sensitive record is filed under all of them. Only
     the patient and readers permitted for every category can read it, until `moving.move` assigns its proper
     categories. General records go to the general compartment as usual.
+
+    Args:
+        patient: The patient's id.
+        payloads: The records to write.
+        vaults: Other custodians' nodes that get their envelopes directly.
+
+    Returns:
+        The ids of the new records, bundle and transactions.
+
+    Raises:
+        Refused: as `import_records`.
     """
     return await import_records(session, patient, payloads, vaults=vaults, unsorted=True)
 
@@ -378,6 +413,12 @@ async def author_of(session: Session) -> Author:
     """Return the institution and keys with which the session writes records.
 
     A practitioner signs on behalf of their employer.
+
+    Returns:
+        The authoring institution's id and the keys.
+
+    Raises:
+        Refused: `identity.not_an_institution`, `identity.unknown`.
     """
     known = await session.identity_of(session.identity)
     if known.kind != identities.PRACTITIONER or known.sponsor is None:
@@ -389,12 +430,32 @@ async def author_of(session: Session) -> Author:
 
 
 async def class_map_from(session: Session, patient: Wallet) -> ClassMap:
-    """Recover a patient's category map from their wallet. Raises Refused `records.unknown_compartment`."""
+    """Recover a patient's category map from their wallet.
+
+    Args:
+        patient: The patient's wallet.
+
+    Returns:
+        The map from sensitivity categories to compartments.
+
+    Raises:
+        Refused: `records.unknown_compartment`, `records.class_map_wrong`.
+    """
     return class_map_of(session.chain_id, patient, await _compartments(session, patient.identity))
 
 
 async def general_compartment(session: Session, patient: bytes) -> tuple[bytes, int, records.Epoch]:
-    """Return the id, current epoch number and epoch of a patient's general compartment."""
+    """Return the id, current epoch number and epoch of a patient's general compartment.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        The compartment's id, the epoch number and the epoch's state entry.
+
+    Raises:
+        Refused: `records.unknown_compartment`.
+    """
     for identifier, compartment in (await _compartments(session, patient)).items():
         if compartment.general:
             return identifier, *(await current_epoch(session, identifier))
@@ -402,7 +463,17 @@ async def general_compartment(session: Session, patient: bytes) -> tuple[bytes, 
 
 
 async def current_epoch(session: Session, compartment: bytes) -> tuple[int, records.Epoch]:
-    """Return the number and state entry of a compartment's current epoch."""
+    """Return the number and state entry of a compartment's current epoch.
+
+    Args:
+        compartment: The compartment's id.
+
+    Returns:
+        The epoch number, from 0, and the state entry.
+
+    Raises:
+        Refused: `records.unknown_compartment`.
+    """
     known = await session.state(records.COMPARTMENTS, compartment)
     number = known.epoch if known is not None else 0
     epoch = await session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
@@ -430,9 +501,20 @@ async def place_for(
     classes: tuple[int, ...] = (GENERAL,),
     class_map: ClassMap | None = None,
 ) -> Place:
-    """Return the encryption target for a record of these sensitivity categories. Raises Refused `records.*`.
+    """Return the encryption target for a record of these sensitivity categories.
 
     Without the patient's category map, a sensitive record is filed under all sensitive categories, as in `deliver`.
+
+    Args:
+        patient: The patient's id.
+        classes: The codes of the record's sensitivity categories.
+        class_map: The patient's category map, if it is known.
+
+    Returns:
+        The compartments, epoch and keys to encrypt to.
+
+    Raises:
+        Refused: `records.*`.
     """
     payload = Payload(b"", HeaderFields("Binary", "", "application/octet-stream"), classes)
     places = await _places(session, patient, [payload], class_map, unsorted=class_map is None)

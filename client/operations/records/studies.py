@@ -47,8 +47,13 @@ async def record_study(
 
     Args:
         token: The node's token.
+        patient: The patient's id.
         source: The file to record.
+        header: The record's header, as from `files.header_of`.
         scratch: A folder with space for an encrypted copy.
+
+    Returns:
+        The record's id, the envelope's digest and anchor, and the transaction's id and height.
 
     Raises:
         Refused: `vault.*`, `rpc.*`, and as `import_records`.
@@ -82,6 +87,14 @@ async def record_study(
 
 async def read_study(session: Session, token: str | None, record: bytes, target: Path) -> SignedHeader:
     """Download and decrypt a study that the session's institution wrote into `target`, and return its header.
+
+    Args:
+        token: The node's token.
+        record: The record's id.
+        target: The path to write.
+
+    Returns:
+        The record's signed header.
 
     Raises:
         Refused: `vault.unknown`, `sealing.*`, `vault.*`, `rpc.*`.

@@ -40,10 +40,21 @@ class UnfoundedLine(NamedTuple):
 async def order(
     session: Session, patient: bytes, author: bytes, not_after_ms: int
 ) -> tuple[bytes, Committed]:
-    """Authorise `author`, such as a laboratory or referral target, to write to a patient's chart until `not_after_ms`.
+    """Authorise `author`, such as a laboratory or referral target, to write to a patient's chart.
 
-    The caller is the patient, or works for an institution that has its own basis to write. Returns the order's id
-    and the committed transaction.
+    The caller is the patient, or works for an institution that has its own basis to write.
+
+    Args:
+        patient: The patient's id.
+        author: The authoring institution's id.
+        not_after_ms: The expiry time, in milliseconds since 1970.
+
+    Returns:
+        The order's id and the committed transaction.
+
+    Raises:
+        Refused: `records.not_a_patient`, `identity.role_missing`, `writing.id_taken`, `writing.bad_period`,
+            `writing.no_reason`, and as `Session.submit`.
     """
     body = writing.PlaceOrder(new_id(), patient, author, not_after_ms)
     return body.order, await session.act("writing.order", body)
@@ -53,13 +64,28 @@ async def invite(patient: Session, author: bytes) -> None:
     """Authorise an institution to write now, as the patient who is present.
 
     Nothing is submitted if the institution already has a basis or the network requires none.
+
+    Args:
+        patient: The patient's session.
+        author: The authoring institution's id.
+
+    Raises:
+        Refused: as `order`.
     """
     if await lacks_reason(patient, author, patient.identity):
         await order(patient, patient.identity, author, await patient.tip_ms() + INVITED_MS)
 
 
 async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
-    """Return whether records that `author` wrote for the patient now would be unconfirmed for lack of a basis."""
+    """Return whether records that `author` wrote for the patient now would be unconfirmed for lack of a basis.
+
+    Args:
+        author: The authoring institution's id.
+        patient: The patient's id.
+
+    Returns:
+        True if the network requires a basis and the author has none.
+    """
     time_ms = await session.tip_ms()
 
     def judge(state: StateReader) -> bool:
@@ -71,24 +97,64 @@ async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
 
 
 async def confirm(session: Session, record: bytes) -> Committed:
-    """Confirm the bundle of a record that was written without a basis, as the patient or a representative."""
+    """Confirm the bundle of a record that was written without a basis, as the patient or a representative.
+
+    Args:
+        record: The id of any record in the bundle.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `writing.unknown`, `writing.not_yours`, `writing.has_reason`, `writing.decided_already`,
+            `writing.patient_decided`, and as `Session.submit`.
+    """
     known = await _known(session, record)
     return await session.act("writing.confirm", writing.Confirm(known.author, known.bundle))
 
 
 async def hide(session: Session, record: bytes) -> Committed:
-    """Hide the bundle of a record that was written without a basis. Nothing is deleted, and `confirm` restores it."""
+    """Hide the bundle of a record that was written without a basis. Nothing is deleted, and `confirm` restores it.
+
+    Args:
+        record: The id of any record in the bundle.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `writing.unknown`, `writing.not_yours`, `writing.has_reason`, `writing.decided_already`,
+            `writing.patient_decided`, and as `Session.submit`.
+    """
     known = await _known(session, record)
     return await session.act("writing.hide", writing.Hide(known.author, known.bundle))
 
 
 async def stop(session: Session, author: bytes) -> Committed:
-    """Vote, as an institution that runs a validator, to temporarily ban `author` from writing without a basis."""
+    """Vote, as an institution that runs a validator, to temporarily ban `author` from writing without a basis.
+
+    Args:
+        author: The authoring institution's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.role_missing`, `governance.no_validator`, `writing.decided_already`, and as
+            `Session.submit`.
+    """
     return await session.act("writing.stop", writing.Stop(author))
 
 
 async def unfounded(rpc: RpcClient) -> list[UnfoundedLine]:
-    """List the institutions that wrote without a basis in the current period or are banned, most writes first."""
+    """List the institutions that wrote without a basis in the current period or are banned, most writes first.
+
+    Args:
+        rpc: The client for a node.
+
+    Returns:
+        Each institution's counts of written, confirmed and hidden bundles, and any ban.
+    """
     time_ms = int((await rpc.status())["tip_time_ms"])
     kinds = (writing.WITHOUT_REASON.name, writing.STOPPED.name)
     named = {
