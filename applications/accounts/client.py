@@ -60,6 +60,9 @@ async def open(session: Session, code: str, limit: int, *, digits: int | None = 
         limit: The maximum amount in circulation, in minor units.
         digits: The number of decimal places. Defaults to that of ISO 4217.
 
+    Returns:
+        The committed transaction.
+
     Raises:
         Refused: `accounts.limit_reached` if more than `limit` is already in circulation.
     """
@@ -68,7 +71,18 @@ async def open(session: Session, code: str, limit: int, *, digits: int | None = 
 
 
 async def start(session: Session, name: str, until_ms: int) -> Committed:
-    """Start a programme with its own account, or change its end time. `contract.programme_of` gives its id."""
+    """Start a programme with its own account, or change its end time. `contract.programme_of` gives its id.
+
+    Args:
+        name: The programme's name.
+        until_ms: The end time, in milliseconds since 1970.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `accounts.no_account`, `accounts.programme_over`, `accounts.promised`, and as `Session.submit`.
+    """
     return await _submit(session, [("accounts.start", contract.Start(name, until_ms))])
 
 
@@ -83,8 +97,13 @@ async def transfer(
     """Pay one or more receivers atomically.
 
     Args:
+        currency: The currency's id.
         parts: The receivers and their amounts.
         source: The paying programme. Defaults to the caller's own account.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `accounts.not_enough`, `accounts.no_account`.
@@ -180,6 +199,10 @@ async def take(
         amount: The amount in minor units. Defaults to everything that is not pledged.
         proof: A payment reference that another application can rely on.
         is_seen: See `collect`.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `accounts.unknown_hold`, `accounts.hold_over`, `accounts.not_yours_to_take`.
@@ -204,7 +227,19 @@ async def take(
 
 
 async def release(session: Session, *held: bytes, keep: Keep | None = None) -> Committed:
-    """Refund holds to their payers. The receiver can do this at any time, and any member can after expiry."""
+    """Refund holds to their payers. The receiver can do this at any time, and any member can after expiry.
+
+    Args:
+        held: The holds' ids, at most RELEASED_MAX.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `accounts.unknown_hold`, `accounts.unknown_currency`, `accounts.limit_reached`,
+            `accounts.not_enough`, `accounts.hold_stands`, and as `Session.submit`.
+    """
     require_at_most(held, RELEASED_MAX, "holds", "release the rest in a second call")
     return await _submit(session, [("accounts.release", contract.Release(one)) for one in held], keep)
 
@@ -223,6 +258,20 @@ async def pledge(
 
     An uncollected pledge returns to the voucher. The institution to which the voucher is presented calls this
     function. A voucher holder without an account signs with `voucher_holder.pledge`.
+
+    Args:
+        held: The voucher.
+        to: The receiver's id.
+        amount: The amount in minor units.
+        fact: The attestation that releases the pledge.
+        until_ms: When the pledge expires, in milliseconds since 1970.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `accounts.*`, `carried.*`, and as `Session.submit`.
     """
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     signed = voucher_holder.pledge(held, session.chain_id, to, amount, fact, until_ms, soon)
@@ -236,8 +285,13 @@ async def collect(
 
     Args:
         held: The id of the voucher's hold.
+        subject: The subject of the awaited attestation.
         is_seen: Pass False to skip the dry run if an earlier operation in the same transaction makes the
             attestation.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `accounts.not_pledged`, `accounts.unseen`.
@@ -247,7 +301,19 @@ async def collect(
 
 
 async def waive(session: Session, held: bytes, subject: bytes, *, keep: Keep | None = None) -> Committed:
-    """Waive the caller's pledge for `subject`. The amount returns to the voucher immediately."""
+    """Waive the caller's pledge for `subject`. The amount returns to the voucher immediately.
+
+    Args:
+        held: The id of the voucher's hold.
+        subject: The subject of the awaited attestation.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `accounts.unknown_hold`, `accounts.not_pledged`, and as `Session.submit`.
+    """
     return await _submit(session, [("accounts.waive", contract.Waive(held, subject))], keep)
 
 
@@ -259,9 +325,17 @@ async def bind(
     A repeated call can add places, postpone the end, and change the lifetime of new vouchers.
 
     Args:
+        name: The programme's name.
+        until_ms: The end time, in milliseconds since 1970.
         fact: The kind of attestation that earns a voucher.
         places: The institutions that accept the vouchers.
-        lifetime_ms: How long each voucher is valid.
+        lifetime_ms: How long each voucher is valid, in milliseconds.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `accounts.no_account`, `accounts.programme_over`, `accounts.promised`, and as `Session.submit`.
     """
     require_at_most(places, contract.PLACES_MAX, "places", "start another programme for the rest")
     body = contract.Bind(name, until_ms, fact, list(dict.fromkeys(places)), lifetime_ms)
@@ -280,6 +354,19 @@ async def grant(
     """Fund a new voucher from a programme, after the caller's institution has attested that it was earned.
 
     A voucher holder without an account signs with `voucher_holder.grant`.
+
+    Args:
+        earned: The new voucher.
+        programme: The paying programme's id.
+        currency: The currency's id.
+        amount: The amount in minor units.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `carried.*`, `accounts.*`, and as `Session.submit`.
     """
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     signed = voucher_holder.grant(earned, session.chain_id, programme, currency, amount, soon)

@@ -113,7 +113,12 @@ async def cover(
 
     Args:
         card: The member card, which the patient receives.
+        text: The terms of the coverage.
         version: 0 for a new coverage, or the next number for a change. A new last day ends the coverage.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `claims.place_taken` if this version already exists.
@@ -155,7 +160,17 @@ async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tu
 
 
 async def payer_of(session: Session, look: bytes) -> PresentedCard:
-    """Find the payer of a presented member card, whose code does not name it. Raises Refused `claims.unknown_card`."""
+    """Find the payer of a presented member card, whose code does not name it.
+
+    Args:
+        look: The lookup secret from the card's code.
+
+    Returns:
+        The card with its payer. If several institutions issued it, the earliest counts.
+
+    Raises:
+        Refused: `claims.unknown_card`.
+    """
     payers = await institutions_of(session.rpc)
     first = PresentedCard(bytes(ID_BYTES), look).place(0)
     raw = await session.rpc.states([COVERAGES.key(one, first) for one in payers])
@@ -169,7 +184,15 @@ async def payer_of(session: Session, look: bytes) -> PresentedCard:
 async def view_of(session: Session, card: Card, provider: bytes) -> ProviderView:
     """Derive a provider's view of a member card, as the payer or patient.
 
-    Raises Refused `claims.not_an_institution`.
+    Args:
+        card: The member card.
+        provider: The provider's id.
+
+    Returns:
+        The view, from which the keys of that provider's claims are derived.
+
+    Raises:
+        Refused: `claims.not_an_institution`, `identity.unknown`.
     """
     known = await identity_of(session, provider)
     if known.author_point is None:
@@ -183,8 +206,17 @@ async def view_of(session: Session, card: Card, provider: bytes) -> ProviderView
 def slip(session: Session, card: Card, provider: bytes, day: date, time_ms: int, number: int = 0) -> Slip:
     """Sign a confirmation, as the patient, that a provider gave a service on a day.
 
-    Nothing is sent: the patient gives the result to the provider. `number` distinguishes several services on one
-    day.
+    Nothing is sent: the patient gives the result to the provider.
+
+    Args:
+        card: The member card.
+        provider: The provider's id.
+        day: The date of the service.
+        time_ms: The current time, in milliseconds since 1970.
+        number: Distinguishes several services on one day.
+
+    Returns:
+        The signed confirmation, which is valid for about CONFIRMED_DAYS days.
     """
     key, ends_ms = card.slip_key(provider, day, number), time_ms + CONFIRMED_DAYS * DAY_MS
     return carried.sign(
@@ -198,12 +230,27 @@ def slip(session: Session, card: Card, provider: bytes, day: date, time_ms: int,
 
 
 def evidence_of(handed: Slip, provider: bytes) -> contract.Evidence:
-    """Return the evidence that a claim cites for a patient's service confirmation."""
+    """Return the evidence that a claim cites for a patient's service confirmation.
+
+    Args:
+        handed: The confirmation from `slip`.
+        provider: The provider's id.
+
+    Returns:
+        The reference to the confirmation's attestation.
+    """
     return contract.Evidence(contract.CONFIRMED.name, provider, contract.confirmed_by(handed.key))
 
 
 async def is_confirmed(session: Session, evidence: contract.Evidence) -> bool:
-    """Return whether a service confirmation is on the ledger and no claim has used it yet."""
+    """Return whether a service confirmation is on the ledger and no claim has used it yet.
+
+    Args:
+        evidence: The result of `evidence_of`.
+
+    Returns:
+        True if a claim can cite it now.
+    """
     time_ms = await session.tip_ms()
     return await CertifiedState(session.rpc).judge(
         lambda state: contract.CONFIRMED.stands(state, time_ms, evidence.maker, evidence.subject)
@@ -211,7 +258,19 @@ async def is_confirmed(session: Session, evidence: contract.Evidence) -> bool:
 
 
 async def confirm(session: Session, handed: Slip, keep: Keep | None = None) -> Committed:
-    """Submit a patient's service confirmation, as the provider that it names. It can support one claim."""
+    """Submit a patient's service confirmation, as the provider that it names. It can support one claim.
+
+    Args:
+        handed: The confirmation from `slip`.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `carried.other_carrier`, `carried.over`, `carried.bad_signature`, `carried.used_already`,
+            `claims.unconfirmed`, and as `Session.submit`.
+    """
     return await _submit_with_private_data(session, [operation("claims.confirm", handed.body)], keep=keep)
 
 
@@ -293,8 +352,15 @@ async def answer(
     """Record the payer's decision on a claim or an appeal.
 
     Args:
+        view: The provider's view of the member card, from `view_of`.
+        claim: The claim's id.
+        reply: The payer's signed response.
         outcome: Defaults to the reply's outcome. Pass `upheld` to reject an appeal.
         units: For an approved authorisation, the total units of each service.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `claims.not_the_payer`, `claims.answered_before`.
@@ -310,7 +376,21 @@ async def answer(
 async def appeal(
     session: Session, view: ProviderView, claim: bytes, reason: str, keep: Keep | None = None
 ) -> Committed:
-    """Appeal against the payer's decision on a claim, as the provider."""
+    """Appeal against the payer's decision on a claim, as the provider.
+
+    Args:
+        view: The provider's view of the member card, from `view_of`.
+        claim: The claim's id.
+        reason: The grounds for appeal, which are encrypted.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `claims.unknown`, `claims.not_the_provider`, `claims.not_denied`, `claims.no_authorisation`,
+            `claims.units_used_up`, `claims.billed_before`, `claims.later_payer`, and as `Session.submit`.
+    """
     letter = private_data.seal(view.claim_text_key(claim), AppealText(reason))
     body = contract.Appeal(claim, letter_digest(letter))
     return await _submit_with_private_data(
@@ -319,7 +399,18 @@ async def appeal(
 
 
 async def void(session: Session, claim: bytes, keep: Keep | None = None) -> Committed:
-    """Void a claim that was submitted in error, as the provider."""
+    """Void a claim that was submitted in error, as the provider.
+
+    Args:
+        claim: The claim's id.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `claims.replaced_before`, `claims.unknown`, `claims.not_the_provider`, and as `Session.submit`.
+    """
     return await _submit_with_private_data(
         session, [operation("claims.void", contract.Void(claim))], keep=keep
     )
@@ -338,7 +429,14 @@ async def pay(
 
     Args:
         payment: A new random id, which is also the reference of the money transfer.
+        provider: The provider's id.
+        entries: The claims that the payment settles.
+        text: The remittance, which is encrypted for the payer and the provider.
         money: The transfer on the ledger, or None if the payer pays outside it.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `claims.paid_before`, `claims.not_granted`, `claims.unpaid`.
@@ -355,12 +453,33 @@ async def pay(
 
 
 async def clear(session: Session, claims: Sequence[bytes]) -> Committed:
-    """Remove claims and payments whose retention period has ended. Each claim leaves a short settlement record."""
+    """Remove claims and payments whose retention period has ended. Each claim leaves a short settlement record.
+
+    Args:
+        claims: The ids to remove. Those that are still retained are skipped.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `claims.nothing_to_clear`, and as `Session.submit`.
+    """
     return await _submit_with_private_data(session, [operation("claims.clear", contract.Clear(list(claims)))])
 
 
 async def finish(session: Session, unfinished: Unfinished, keep: Keep | None = None) -> Committed:
-    """Resume an interrupted operation. This is idempotent. Raises as `Outbox.resubmit` does."""
+    """Resume an interrupted operation. This is idempotent.
+
+    Args:
+        unfinished: The operation that was saved through `keep`.
+        keep: The callback that saved it.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: as `Outbox.resubmit`.
+    """
     outbox = Outbox[Unfinished](session, keep)
     done = await outbox.resubmit(unfinished)
     kinds = contract.CONTRACT.letters
@@ -373,60 +492,150 @@ async def finish(session: Session, unfinished: Unfinished, keep: Keep | None = N
 
 
 async def look(session: Session, claims: Sequence[bytes]) -> list[Claim | None]:
-    """Return the ledger state of each claim, or None for a claim that is unknown or cleared."""
+    """Return the ledger state of each claim, or None for a claim that is unknown or cleared.
+
+    Args:
+        claims: The claims' ids.
+
+    Returns:
+        One entry or None for each id, in order.
+    """
     return await session.states(CLAIMS, claims)
 
 
 async def settled(session: Session, claim: bytes) -> contract.Settled | None:
-    """Return the settlement record of a cleared claim, or None."""
+    """Return the settlement record of a cleared claim, or None.
+
+    Args:
+        claim: The claim's id.
+
+    Returns:
+        The record, or None if the claim is unknown or not yet cleared.
+    """
     return await session.state(SETTLED, claim)
 
 
 async def billed_before(session: Session, claim: bytes, state: Claim) -> list[bytes]:
-    """Return the ids of the claims to earlier payers for the same services as this claim."""
+    """Return the ids of the claims to earlier payers for the same services as this claim.
+
+    Args:
+        claim: The claim's id.
+        state: The claim's state, from `look`.
+
+    Returns:
+        The ids, or an empty list if there are none.
+    """
     found = await session.rpc.states([LINES.key(state.provider, line) for line in dict.fromkeys(state.lines)])
     lists = [LINES.decode(raw).claims for raw in found if raw is not None]
     return list(dict.fromkeys(one for some in lists if claim in some for one in some[: some.index(claim)]))
 
 
 async def bill_of(session: Session, view: ProviderView, claim: bytes) -> BillText:
-    """Fetch and decrypt a claim, as its provider or patient. Raises Refused `letters.*`, `claims.unreadable`."""
+    """Fetch and decrypt a claim, as its provider or patient.
+
+    Args:
+        view: The provider's view of the member card, from `view_of`.
+        claim: The claim's id.
+
+    Returns:
+        The claim's content.
+
+    Raises:
+        Refused: `letters.*`, `claims.unreadable`.
+    """
     letter = await letters.fetch(session, (), contract.CLAIM_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter[private_data.HINT_BYTES :], BillText)
 
 
 async def reply_of(session: Session, view: ProviderView, claim: bytes) -> SignedReply:
-    """Fetch and decrypt the payer's response to a claim. Raises the same errors as `bill_of`."""
+    """Fetch and decrypt the payer's response to a claim.
+
+    Args:
+        view: The provider's view of the member card, from `view_of`.
+        claim: The claim's id.
+
+    Returns:
+        The signed response. Use `require_signed` to verify it.
+
+    Raises:
+        Refused: as `bill_of`.
+    """
     letter = await letters.fetch(session, (), contract.REPLY_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter, SignedReply)
 
 
 async def appeal_of(session: Session, view: ProviderView, claim: bytes) -> AppealText:
-    """Fetch and decrypt the provider's grounds for appeal. Raises the same errors as `bill_of`."""
+    """Fetch and decrypt the provider's grounds for appeal.
+
+    Args:
+        view: The provider's view of the member card, from `view_of`.
+        claim: The claim's id.
+
+    Returns:
+        The appeal's text.
+
+    Raises:
+        Refused: as `bill_of`.
+    """
     letter = await letters.fetch(session, (), contract.APPEAL_LETTER, claim, view.claim_reading_key(claim))
     return private_data.unseal(view.claim_text_key(claim), letter, AppealText)
 
 
 async def payment_of(session: Session, payment: bytes) -> PaymentText:
-    """Fetch and decrypt a payment's remittance, as its payer or provider. Raises the same errors as `bill_of`."""
+    """Fetch and decrypt a payment's remittance, as its payer or provider.
+
+    Args:
+        payment: The payment's id.
+
+    Returns:
+        The remittance.
+
+    Raises:
+        Refused: as `bill_of`.
+    """
     letter = await letters.fetch(session, (), contract.PAYMENT_LETTER, payment)
     return private_data.unseal_for(session.wallet, letter, PaymentText)
 
 
 async def require_signed(session: Session, answer: SignedReply, payer: bytes) -> None:
-    """Check that `payer` signed the response. Raises Refused `claims.not_signed`."""
+    """Check that `payer` signed the response.
+
+    Args:
+        answer: The result of `reply_of`.
+        payer: The payer's id.
+
+    Raises:
+        Refused: `claims.not_signed`.
+    """
     by = await CertifiedState(_source(session)).judge(lambda state: identity.KEYS.get(state, answer.key))
     if by is None or by.identity != payer or not private_data.is_signed(answer, session.chain_id):
         raise NOT_SIGNED(answer.claim.hex())
 
 
 async def is_paid(session: Session, payment: bytes) -> bool:
-    """Return whether the payment is recorded on the ledger."""
+    """Return whether the payment is recorded on the ledger.
+
+    Args:
+        payment: The payment's id.
+
+    Returns:
+        True if certified state has the payment.
+    """
     return await session.state(PAYMENTS, payment) is not None
 
 
 async def identity_of(session: Session, who: bytes) -> identity.Identity:
-    """Return an identity, possibly from the session's short-lived cache. Raises Refused `identity.unknown`."""
+    """Return an identity, possibly from the session's short-lived cache.
+
+    Args:
+        who: The identity's id.
+
+    Returns:
+        The identity's state entry.
+
+    Raises:
+        Refused: `identity.unknown`.
+    """
     found = await CertifiedState(_source(session)).judge(lambda state: identity.IDENTITIES.get(state, who))
     if found is None:
         raise Refused("identity.unknown", who.hex())

@@ -105,7 +105,17 @@ class Earned:
 
 
 async def place(session: Session, lines: Sequence[contract.Placed]) -> list[Committed]:
-    """Load into the ledger the part of a disease hierarchy that the institution's terms need."""
+    """Load into the ledger the part of a disease hierarchy that the institution's terms need.
+
+    Args:
+        lines: The entries of the hierarchy.
+
+    Returns:
+        One committed transaction for each `contract.PLACED_MAX` entries.
+
+    Raises:
+        Refused: `identity.not_an_institution`, and as `Session.submit`.
+    """
     done = []
     for start in range(0, len(lines), contract.PLACED_MAX):
         part = list(lines[start : start + contract.PLACED_MAX])
@@ -126,10 +136,19 @@ async def offer(
     """Create an offer, or update the terms or price of an existing one.
 
     Args:
+        described: The offer's description, terms and price.
+        until_ms: When the offer ends, in milliseconds since 1970.
         identifier: The id of the offer to update.
         document: A digest from `publish`, for offers that share a description or are created concurrently.
         checkers: The institutions that may attest to researchers' visas. Defaults to the caller.
         content: The table on offer, if it already exists. Data bought from another institution is rejected.
+
+    Returns:
+        The offer with its id and description.
+
+    Raises:
+        Refused: `datasets.bad_offer`, `identity.not_an_institution`, `datasets.not_yours`, `datasets.bad_terms`,
+            `documents.withdrawn`, `datasets.bought`, and as `Session.submit`.
     """
     made, currency, price = identifier or new_id(), None, 0
     units, code = money.with_currency(described.price)
@@ -163,7 +182,17 @@ async def offer(
 
 
 async def publish(session: Session, described: OfferDescription) -> bytes:
-    """Publish an offer's description and return its 32-byte digest. Reuse the latest version if it is identical."""
+    """Publish an offer's description and return its 32-byte digest. Reuse the latest version if it is identical.
+
+    Args:
+        described: The offer's description, terms and price.
+
+    Returns:
+        The document's digest.
+
+    Raises:
+        Refused: as `documents.publish`.
+    """
     content, found = described.document, await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
     if found and found[0].digest == published.document_digest(
@@ -185,8 +214,17 @@ async def vouch(
 ) -> Word:
     """Sign an attestation that a researcher's visas meet the given conditions, for one order by one buyer.
 
-    Pass `order` to renew the attestation of an existing order. Nothing is sent to the ledger: the buyer submits the
-    result.
+    Nothing is sent to the ledger: the buyer submits the result.
+
+    Args:
+        offered: The offer's id.
+        buyer: The buying institution's id.
+        met: The requester conditions that the researcher's visas meet.
+        until_ms: When the attestation expires, in milliseconds since 1970.
+        order: The id of an existing order whose attestation is renewed. None creates a new id.
+
+    Returns:
+        The signed attestation, for `order` or `renew`.
     """
     key = session.wallet.signing
     said = Word(order or new_id(), session.identity, key.public, sorted(met), until_ms, bytes(64))
@@ -207,7 +245,14 @@ async def judge(
 ) -> RequestDecision:
     """Evaluate a request against an offer's terms with the contract's own logic, without ordering.
 
-    To evaluate many requests, pass the same `state` to each call so that shared entries are read once.
+    Args:
+        known: The offer.
+        asked: The intended use.
+        met: The requester conditions that the researcher's visas meet.
+        state: A cache of certified state. Pass the same one to many calls so that shared entries are read once.
+
+    Returns:
+        The contract's decision.
     """
     return await (state or CertifiedState(session.rpc)).judge(
         lambda now: contract.evaluate_request(now, known.offered, asked, list(met))
@@ -225,8 +270,17 @@ async def order(
 ) -> Placed:
     """Order a dataset and hold its price in escrow until the delivery is accepted or the order expires.
 
-    Idempotent: the same attestation returns the existing order. `price` is the price that the buyer saw, in minor
-    units, and defaults to the current price.
+    This is idempotent: the same attestation returns the existing order.
+
+    Args:
+        offered: The offer's id.
+        asked: The intended use.
+        word: The attestation from `vouch`.
+        price: The price that the buyer saw, in minor units. The default is the current price.
+        deliveries: The number of deliveries.
+
+    Returns:
+        The order's id and state entry.
 
     Raises:
         Refused: `datasets.forbidden` with the code that forbids the use, other `datasets.*` codes, or `accounts.*`.
@@ -250,7 +304,18 @@ async def order(
 
 
 async def decide(session: Session, identifier: bytes, allow: bool) -> Committed:
-    """Approve or reject an order that needs manual review. A rejection refunds the buyer immediately."""
+    """Approve or reject an order that needs manual review. A rejection refunds the buyer immediately.
+
+    Args:
+        identifier: The order's id.
+        allow: True to approve, or False to reject.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `datasets.unknown`, and as `Session.submit`.
+    """
     body = contract.Decide(identifier, allow)
     await _dry_run(session, "datasets.decide", body)
     acts: list[Act] = [partial(_send_operation, name="datasets.decide", body=body)]
@@ -261,12 +326,29 @@ async def decide(session: Session, identifier: bytes, allow: bool) -> Committed:
 
 
 async def renew(session: Session, word: Word) -> Committed:
-    """Replace an order's expiring visa attestation with a new one."""
+    """Replace an order's expiring visa attestation with a new one.
+
+    Args:
+        word: The new attestation from `vouch`, which names the order.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `datasets.unknown`, `datasets.bad_word`, `datasets.word_over`, `datasets.not_possible`, and as
+            `Session.submit`.
+    """
     return await _submit(session, "datasets.renew", contract.Renew(word))
 
 
 async def take_back(session: Session, identifier: bytes) -> int:
-    """Claim the refund for an expired order and return the amount in minor units.
+    """Claim the refund for an expired order.
+
+    Args:
+        identifier: The order's id.
+
+    Returns:
+        The refunded amount in minor units.
 
     Raises:
         Refused: `accounts.hold_stands` if the order has not expired, or `datasets.not_paid` if nothing is left in
@@ -293,13 +375,18 @@ async def deliver(
     """Deliver these patients' data after checking each patient's current consent on the ledger.
 
     Args:
+        identifier: The order's id.
+        rows: The patients' data, with the offered fields.
         leave_out: Exclude patients who do not permit the use, instead of failing.
         whole: As for `research.kept_out`.
         keep: Called with the encrypted file before the delivery is recorded, because the file cannot be reproduced.
 
+    Returns:
+        The encrypted table for the buyer, its digest, the number of patients, and those left out.
+
     Raises:
-        Refused: `datasets.withdrawn` if a patient does not permit the use, `datasets.bad_data` if a field is
-            missing or was not offered, or `datasets.too_few`.
+        Refused: `datasets.withdrawn` if a patient does not permit the use, `datasets.bad_data` if a field is missing
+            or was not offered, or `datasets.too_few`.
     """
     known = await look_order(session, identifier)
     fields = (await fetch_description(session, known.offer)).fields
@@ -328,7 +415,13 @@ async def accept(
 ) -> bytes:
     """Decrypt a delivery, accept it if it matches the recorded digest, and return the table.
 
-    `keep` is called with the table before the acceptance is submitted.
+    Args:
+        identifier: The order's id.
+        sealed: The encrypted file from `deliver`.
+        keep: Called with the table before the acceptance is submitted.
+
+    Returns:
+        The decrypted table.
 
     Raises:
         Refused: `datasets.not_seen`, `datasets.other_content`, or `datasets.bad_data` if the table does not match
@@ -345,7 +438,17 @@ async def accept(
 
 
 async def dispute(session: Session, identifier: bytes) -> Committed:
-    """Dispute a delivery that does not match the record or the offer. Payment is withheld until it is corrected."""
+    """Dispute a delivery that does not match the record or the offer. Payment is withheld until it is corrected.
+
+    Args:
+        identifier: The order's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `datasets.unknown`, and as `Session.submit`.
+    """
     return await _submit(session, "datasets.dispute", contract.Dispute(identifier))
 
 
@@ -355,8 +458,18 @@ async def earn(
     """Collect payment for an order and issue the patients' share as vouchers that are not linked to any record.
 
     The buyer must have accepted every delivery or let the dispute period pass. Up to VOUCHERS_MAX patients are paid
-    in the same transaction. `keep` is called with the voucher codes before they are submitted: if they are lost,
-    the money is locked until the vouchers expire.
+    in the same transaction.
+
+    Args:
+        identifier: The order's id.
+        keep: Called with the voucher codes before they are submitted. If they are lost, the money is locked until
+            the vouchers expire.
+
+    Returns:
+        The provider's part and each voucher's value in minor units, and the voucher codes.
+
+    Raises:
+        Refused: `datasets.not_paid`, `datasets.unknown`, `datasets.not_possible`, and as `Session.submit`.
     """
     known, body = await look_order(session, identifier), contract.Earn(identifier)
     await _dry_run(session, "datasets.earn", body)
@@ -386,7 +499,18 @@ async def earn(
 
 
 async def rate(session: Session, offered: bytes, stars: int) -> Committed:
-    """Rate a dataset that the session's institution received, from 1 to 5."""
+    """Rate a dataset that the session's institution received, from 1 to 5.
+
+    Args:
+        offered: The offer's id.
+        stars: The rating, from 1 to 5.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `datasets.not_had`, `datasets.rated`, and as `Session.submit`.
+    """
     return await _submit(session, "datasets.rate", contract.Rate(offered, stars))
 
 

@@ -69,7 +69,20 @@ from consilium.ledger.api import Operation, Refused
 
 
 async def accredit(session: Session, subject: bytes, task: contract.Task, not_after_ms: int) -> Committed:
-    """Accredit an institution or practitioner for a task until `not_after_ms`. The caller needs the `issuer` role."""
+    """Accredit an institution or practitioner for a task until `not_after_ms`. The caller needs the `issuer` role.
+
+    Args:
+        subject: The id of the institution or practitioner.
+        task: The task that it may perform.
+        not_after_ms: The expiry time, in milliseconds since 1970.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.role_missing`, `prescription.not_accredited`, `prescription.accredited_by_another`, and as
+            `Session.submit`.
+    """
     body = contract.Accredit(subject, task, not_after_ms)
     return await session.act("prescription.accredit", body, certified=True)
 
@@ -122,7 +135,21 @@ async def issue_signed(
     others: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> SlipStatus:
-    """Issue a prescription that the doctor has already signed for this new slip on their own device."""
+    """Issue a prescription that the doctor has already signed for this new slip on their own device.
+
+    Args:
+        slip: The new slip.
+        text: The signed prescription and its limits.
+        replaces: A prescription to cancel in the same transaction.
+        others: Additional nodes for the prescription's private data.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The new prescription's status, with its text.
+
+    Raises:
+        Refused: `prescription.*`, and as `Session.submit`.
+    """
     fhir.require_dispensable(text.prescription, is_new=True)
     time_ms = await session.tip_ms()
     if time_ms >= text.limits.until_ms:
@@ -144,13 +171,34 @@ async def issue_signed(
 
 
 async def hold(session: Session, slip: View | SlipStatus) -> SlipStatus:
-    """Put a prescription on hold, as its issuer. No pharmacy can dispense it until it is resumed."""
+    """Put a prescription on hold, as its issuer. No pharmacy can dispense it until it is resumed.
+
+    Args:
+        slip: The slip, a view of it, or its status from an earlier call.
+
+    Returns:
+        The prescription's new status.
+
+    Raises:
+        Refused: `prescription.*`, and as `Session.submit`.
+    """
     found = await _found(session, slip)
     return await act(session, found, "prescription.hold", contract.Hold(*found.names()))
 
 
 async def resume(session: Session, slip: View | SlipStatus) -> SlipStatus:
-    """Resume a prescription that is on hold, as its issuer."""
+    """Resume a prescription that is on hold, as its issuer.
+
+    Args:
+        slip: The slip, a view of it, or its status from an earlier call.
+
+    Returns:
+        The prescription's new status.
+
+    Raises:
+        Refused: `prescription.unknown`, `prescription.not_the_prescriber`, `prescription.place_taken`, and as
+            `Session.submit`.
+    """
     found = await _found(session, slip)
     return await act(session, found, "prescription.resume", contract.Resume(*found.names()))
 
@@ -159,8 +207,12 @@ async def cancel(session: Session, slip: View | SlipStatus, *, as_patient: bool 
     """Cancel a prescription, as its issuer or as the pharmacy that holds it.
 
     Args:
-        as_patient: Authorise the cancellation with the slip's key, from any session. If the prescription is
-            fully dispensed, this deletes its encrypted texts.
+        slip: The slip, a view of it, or its status from an earlier call.
+        as_patient: Authorise the cancellation with the slip's key, from any session. If the prescription is fully
+            dispensed, this deletes its encrypted texts.
+
+    Returns:
+        The prescription's new status.
 
     Raises:
         Refused: `prescription.not_the_prescriber`, `prescription.with_a_pharmacy`.
@@ -182,6 +234,17 @@ async def allow(session: Session, slip: Slip | SlipStatus, pharmacy: bytes, not_
 
     Nothing is sent, and the wallet does not need to be enrolled. The expiry is rounded up to the end of the day
     (UTC), because an exact time on the chain would link permits that were signed together.
+
+    Args:
+        slip: The full slip, or its status.
+        pharmacy: The pharmacy's id.
+        not_after_ms: The expiry time, in milliseconds since 1970.
+
+    Returns:
+        The permit, for the pharmacy to pass to `claim`.
+
+    Raises:
+        Refused: `prescription.look_only` without the full slip, and as `look`.
     """
     found = await _found(session, slip)
     bare = contract.Claim(*found.names(), carried.UNSIGNED)
@@ -205,6 +268,14 @@ async def claim(
 
     With a slip, the prescription is decrypted and checked before it is claimed. With a permit, it is checked
     afterwards and released again if it cannot be dispensed.
+
+    Args:
+        slip: The full slip, its status, or a permit from `allow`.
+        others: Additional nodes for the prescription's private data.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The prescription's new status, with its decrypted text.
 
     Raises:
         Refused: `prescription.with_a_pharmacy`, `prescription.not_accredited`.
@@ -243,9 +314,15 @@ async def fill(
     """Dispense a prescription, as the pharmacy that holds it. Given the full slip, claim it first if it is unclaimed.
 
     Args:
+        slip: The slip, a view of it, or its status from an earlier call.
         dispenses: The MedicationDispense records, from which the quantity is derived.
         amount: The quantity, overriding `dispenses`. With neither, the reported quantity is used.
         fact: The subject of the attestation that a payer can rely on.
+        others: Additional nodes for the prescription's private data.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The prescription's new status.
 
     Raises:
         Refused: `prescription.more_than_prescribed`, `prescription.too_early`, `prescription.not_the_holder`.
@@ -288,6 +365,19 @@ async def report(
     """Report a pending dispensing to the patient and prescriber, as the holding pharmacy.
 
     It replaces any earlier report.
+
+    Args:
+        slip: The slip, a view of it, or its status from an earlier call.
+        dispenses: The MedicationDispense records, from which the quantity is derived.
+        amount: The quantity, overriding `dispenses`.
+        others: Additional nodes for the prescription's private data.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The prescription's new status.
+
+    Raises:
+        Refused: `prescription.*`, and as `Session.submit`.
     """
     found, time_ms = await _found(session, slip), await session.tip_ms()
     least = operation("prescription.report", contract.Report(*found.names(), bytes(32)))
@@ -303,6 +393,16 @@ async def release(session: Session, slip: View | SlipStatus) -> SlipStatus:
     """Release a prescription, as the pharmacy that holds it.
 
     After 30 days of inactivity, the issuer or any member with the full slip can also release it.
+
+    Args:
+        slip: The slip, a view of it, or its status from an earlier call.
+
+    Returns:
+        The prescription's new status.
+
+    Raises:
+        Refused: `prescription.unknown`, `prescription.place_taken`, `prescription.not_the_holder`,
+            `prescription.with_a_pharmacy`, `prescription.not_signed_for`, and as `Session.submit`.
     """
     found = await _found(session, slip)
     body = contract.Release(*found.names(), None)
@@ -312,7 +412,18 @@ async def release(session: Session, slip: View | SlipStatus) -> SlipStatus:
 
 
 async def transfer(session: Session, slip: View | SlipStatus, to: bytes) -> SlipStatus:
-    """Transfer a prescription to another pharmacy, as its holder. That pharmacy needs only the code of `slip.view`."""
+    """Transfer a prescription to another pharmacy, as its holder. That pharmacy needs only the code of `slip.view`.
+
+    Args:
+        slip: The slip, a view of it, or its status from an earlier call.
+        to: The receiving pharmacy's id.
+
+    Returns:
+        The prescription's new status.
+
+    Raises:
+        Refused: `prescription.*`, and as `Session.submit`.
+    """
     found = await show(session, await _found(session, slip))
     with reading():
         checks.require_transfers(_text(found).limits, ledger_limits.transfers(found.state) + 1)
@@ -322,7 +433,20 @@ async def transfer(session: Session, slip: View | SlipStatus, to: bytes) -> Slip
 async def reverse(
     session: Session, slip: View | SlipStatus, *, others: Sequence[RpcClient] = (), keep: Keep | None = None
 ) -> SlipStatus:
-    """Reverse the last dispensing because it was not collected, as the pharmacy that made it."""
+    """Reverse the last dispensing because it was not collected, as the pharmacy that made it.
+
+    Args:
+        slip: The slip, a view of it, or its status from an earlier call.
+        others: Additional nodes for the prescription's private data.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The prescription's new status.
+
+    Raises:
+        Refused: `prescription.unknown`, `prescription.place_taken`, `prescription.nothing_to_reverse`, and as
+            `Session.submit`.
+    """
     found, time_ms = await _found(session, slip), await session.tip_ms()
     least = operation("prescription.reverse", contract.Reverse(*found.names(), bytes(32)))
     await rehearsed(session, found.known, [least], time_ms)
@@ -347,6 +471,20 @@ async def supply(
     """Record an emergency supply that was made offline, as a pharmacy with the full slip.
 
     It is always accepted, and any excess over the remaining quantity is recorded.
+
+    Args:
+        slip: The full slip, or its status.
+        dispenses: The MedicationDispense records, from which the quantity is derived.
+        amount: The quantity, overriding `dispenses`.
+        others: Additional nodes for the prescription's private data.
+        keep: Saves the operation before submission, so that `finish` can resume it.
+
+    Returns:
+        The prescription's new status.
+
+    Raises:
+        Refused: `prescription.not_accredited`, `prescription.unknown`, `prescription.not_signed_for`,
+            `prescription.place_taken`, and as `Session.submit`.
     """
     found = await show(session, await _found(session, slip), others=others)
     time_ms, text, before = await session.tip_ms(), found.text, found.note or Note()
@@ -370,7 +508,17 @@ async def supply(
 
 
 async def clear(session: Session, ended: Sequence[View | SlipStatus]) -> Committed:
-    """Remove prescriptions that expired at least 30 days ago from the ledger, as any member. Others are skipped."""
+    """Remove prescriptions that expired at least 30 days ago from the ledger, as any member. Others are skipped.
+
+    Args:
+        ended: The prescriptions, as views or statuses.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `prescription.nothing_to_clear`, and as `Session.submit`.
+    """
     found = [await _found(session, one) for one in ended]
     body = contract.Clear([one.names()[0] for one in found])
     return await session.act("prescription.clear", body, certified=True)
@@ -379,7 +527,15 @@ async def clear(session: Session, ended: Sequence[View | SlipStatus]) -> Committ
 async def finish(session: Session, unfinished: Unfinished, *, others: Sequence[RpcClient] = ()) -> SlipStatus:
     """Resume an interrupted operation. This is idempotent.
 
-    Raises Refused `transaction.expired` if the transaction never executed and never will. The caller may then retry.
+    Args:
+        unfinished: The operation that was saved through `keep`.
+        others: Additional nodes for the prescription's private data.
+
+    Returns:
+        The prescription's current status.
+
+    Raises:
+        Refused: `transaction.expired` if the transaction never executed and never will. The caller may then retry.
     """
     slip = unfinished.slip()
     await Outbox[Unfinished](session).resubmit(unfinished)

@@ -82,7 +82,17 @@ class Counting:
 async def publish(session: Session, content: bytes, about: Design | None = None) -> bytes:
     """Publish a table's columns and questions, or questions `about` an existing table, and return the digest.
 
-    The latest version is reused if it is identical. Raises `questions.bad_questions` if the content is invalid.
+    The latest version is reused if it is identical.
+
+    Args:
+        content: The JSON file.
+        about: The design of the existing table that the questions are about.
+
+    Returns:
+        The document's digest.
+
+    Raises:
+        Refused: `questions.bad_questions` if the content is invalid, and as `documents.publish`.
     """
     design.read(content, about)
     content = text_files.decode(content).encode()  # publish UTF-8 whatever the source encoding
@@ -98,7 +108,17 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
 
 
 async def read_document(session: Session, document: bytes) -> Design:
-    """Fetch and parse a published design. Raises `documents.*` or `questions.bad_questions`."""
+    """Fetch and parse a published design.
+
+    Args:
+        document: The digest from `publish`.
+
+    Returns:
+        The columns and questions.
+
+    Raises:
+        Refused: `documents.*` or `questions.bad_questions`.
+    """
     _, content = await documents.fetch(session.rpc, document)
     return design.read(content)
 
@@ -112,8 +132,16 @@ async def check(
 ) -> Counting:
     """Compute an exact table's answer locally, without publishing it.
 
-    Patients without research consent are excluded, and counts that could identify a patient are withheld. `told`
-    and `earlier` are as for `engine.exact`.
+    Patients without research consent are excluded, and counts that could identify a patient are withheld.
+
+    Args:
+        asked: The table's columns and questions.
+        rows: The patients' data.
+        told: The counts of earlier answers, as for `engine.exact`.
+        earlier: The question lists of overlapping tables.
+
+    Returns:
+        The counts, with the numbers of patients counted and excluded.
     """
     out = await kept_out(session, [one.patient for one in rows])
     within = [one for one in rows if one.patient not in out]
@@ -138,9 +166,17 @@ async def open(
 
     Args:
         name: The institution's name for the table, which cannot be reused.
-        budget: The privacy budget in micro-rho for noisy answers. With 0, the table answers its document's
-            questions exactly.
+        document: The digest from `publish`.
+        until_ms: The end time, in milliseconds since 1970.
+        rows: The patients' data.
+        shelf: The institution's store of tables and answers.
+        budget: The privacy budget in micro-rho for noisy answers. With 0, the table answers its document's questions
+            exactly.
+        askers: The institutions that may query the table. An empty list allows all.
         leave_out: Open an exact table even if some counts must be withheld.
+
+    Returns:
+        The open table.
 
     Raises:
         Refused: `questions.singles_out` if an exact count could identify a patient, `questions.both_ways`,
@@ -167,7 +203,14 @@ async def open(
 
 
 def require_whole(counting: Counting) -> None:
-    """Raise `questions.singles_out`, with safer alternatives, if any count would be withheld."""
+    """Check that no count would be withheld.
+
+    Args:
+        counting: The result of `check`.
+
+    Raises:
+        Refused: `questions.singles_out`, with safer alternatives.
+    """
     if withheld := counting.withheld:
         told = [f"question {number}: {cell.told}" for number, cell in withheld]
         smallest = counting.design.smallest
@@ -175,7 +218,17 @@ def require_whole(counting: Counting) -> None:
 
 
 async def close(session: Session, table: bytes) -> Committed:
-    """Close a table to further queries. It cannot be reopened in either mode."""
+    """Close a table to further queries. It cannot be reopened in either mode.
+
+    Args:
+        table: The table's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `questions.unknown`, `questions.not_yours`, and as `Session.submit`.
+    """
     return await _submit(session, "questions.close", contract.Close(table))
 
 
@@ -191,10 +244,18 @@ async def ask(
     commit_ms: int = COMMIT_MS,
     open_ms: int = OPEN_MS,
 ) -> bytes:
-    """Send an inquiry to tables and return its 16-byte id.
+    """Send an inquiry to tables.
 
-    Exact tables answer their own list. Noisy tables answer `questions` and each spend `cost` micro-rho.
-    Institutions have `commit_ms` to commit to their answers, and then `open_ms` to reveal them.
+    Args:
+        asked: The tables' ids.
+        questions: The JSON file of questions for noisy tables. Pass None for exact tables, which answer their own
+            list.
+        cost: The privacy budget that each noisy table spends, in micro-rho.
+        commit_ms: How long institutions have to commit to their answers, in milliseconds.
+        open_ms: How long they then have to reveal them, in milliseconds.
+
+    Returns:
+        The inquiry's 16-byte id.
 
     Raises:
         Refused: `questions.budget_spent` with the remaining budget, or other `questions.*` codes.
@@ -215,7 +276,15 @@ async def ask(
 async def asked_of(session: Session, inquiry: bytes, table: bytes | None = None) -> Design:
     """Return the questions that an inquiry asks the session's institution.
 
-    Raises `questions.unknown` if there are none.
+    Args:
+        inquiry: The inquiry's id.
+        table: The table's id, if the inquiry includes several of this institution's tables.
+
+    Returns:
+        The table's columns with the questions.
+
+    Raises:
+        Refused: `questions.unknown` if there are none.
     """
     _, _, asked = await _own(session, inquiry, table)
     return asked
@@ -226,8 +295,18 @@ async def commit(
 ) -> Counting | None:
     """Compute this institution's answer to an inquiry and commit to it, checking each patient's current consent.
 
-    Return the counts, or None if a previously saved answer was committed. Pass `table` if the inquiry includes
-    several of this institution's tables.
+    Args:
+        inquiry: The inquiry's id.
+        rows: The patients' data.
+        shelf: The institution's store of tables and answers.
+        table: The table's id, if the inquiry includes several of this institution's tables.
+
+    Returns:
+        The counts, or None if a previously saved answer was committed.
+
+    Raises:
+        Refused: `questions.unknown`, `questions.not_yours`, `questions.not_now`, `questions.done_already`, and as
+            `Session.submit`.
     """
     place, known, asked = await _own(session, inquiry, table)
     kept, counting = shelf.answer(inquiry, known.id), None
@@ -255,6 +334,14 @@ async def reveal(
 ) -> Committed:
     """Reveal the answer that this institution committed to.
 
+    Args:
+        inquiry: The inquiry's id.
+        shelf: The institution's store of tables and answers.
+        table: The table's id, if the inquiry includes several of this institution's tables.
+
+    Returns:
+        The committed transaction.
+
     Raises:
         Refused: `questions.not_now` outside the reveal phase, or `questions.not_on_shelf` if the saved answer is
             missing or does not match.
@@ -276,6 +363,13 @@ async def reveal(
 async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> list[Row]:
     """Return the rows of patients who currently consent to research, if they are still k-anonymous.
 
+    Args:
+        promised: The design with the anonymity requirement.
+        rows: The patients' data.
+
+    Returns:
+        The remaining rows.
+
     Raises:
         Refused: `questions.not_anonymous`, with what would be acceptable.
     """
@@ -291,7 +385,15 @@ async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> li
 
 
 def require_alike(found: Alike, k: int) -> None:
-    """Raise `questions.not_anonymous` if any group has fewer than `k` patients."""
+    """Check that every group has at least `k` patients.
+
+    Args:
+        found: The result of `engine.alike`.
+        k: The smallest permitted group size.
+
+    Raises:
+        Refused: `questions.not_anonymous`.
+    """
     if found.few:
         raise NOT_ANONYMOUS(
             f"{found.few} of {found.rows} persons are in groups of less than {k}, the smallest of {found.k}: "

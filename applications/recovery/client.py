@@ -10,13 +10,30 @@ from consilium.client import CertifiedState, Committed, Session, Wallet, new_key
 
 
 async def offer(session: Session, patient: bytes, fresh: Wallet) -> contract.ProposeRecovery:
-    """Build the proposal that the patient gives to a guardian: the new wallet's signed public keys, and no secrets."""
+    """Build the proposal that the patient gives to a guardian: the new wallet's signed public keys, and no secrets.
+
+    Args:
+        patient: The patient's id.
+        fresh: The patient's new wallet.
+
+    Returns:
+        The proposal, for `propose`.
+
+    Raises:
+        Refused: `identity.unknown`.
+    """
     proof = await new_key_proof(session, patient, fresh)
     return contract.ProposeRecovery(patient, fresh.signing.public, fresh.encryption_public, proof)
 
 
 async def propose(session: Session, offered: contract.ProposeRecovery) -> Committed:
     """Propose the patient's new key, as a guardian. This counts as the guardian's approval.
+
+    Args:
+        offered: The result of `offer`.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `recovery.not_a_guardian`, `recovery.pending`.
@@ -25,17 +42,45 @@ async def propose(session: Session, offered: contract.ProposeRecovery) -> Commit
 
 
 async def approve(session: Session, patient: bytes, key: bytes) -> Committed:
-    """Approve a proposed key, as another guardian."""
+    """Approve a proposed key, as another guardian.
+
+    Args:
+        patient: The patient's id.
+        key: The proposed public signing key.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `recovery.not_a_guardian`, `recovery.unknown`, `recovery.approved_already`, and as `Session.submit`.
+    """
     return await session.act("recovery.approve", contract.ApproveRecovery(patient, key), certified=True)
 
 
 async def veto(session: Session, key: bytes) -> Committed:
-    """Veto the recovery that proposes `key`, as the patient, with any key that is still valid."""
+    """Veto the recovery that proposes `key`, as the patient, with any key that is still valid.
+
+    Args:
+        key: The proposed public signing key.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `recovery.unknown`, and as `Session.submit`.
+    """
     return await session.act("recovery.veto", contract.VetoRecovery(key), certified=True)
 
 
 async def complete(session: Session, patient: bytes, key: bytes) -> Committed:
     """Replace the patient's keys with the approved `key`, as a guardian, after the waiting period.
+
+    Args:
+        patient: The patient's id.
+        key: The proposed public signing key.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `recovery.not_ready`, `recovery.too_few_approvals`, `recovery.unknown`.
@@ -44,7 +89,14 @@ async def complete(session: Session, patient: bytes, key: bytes) -> Committed:
 
 
 async def proposals(session: Session, patient: bytes) -> list[contract.Recovery]:
-    """Return a patient's recovery proposals that have not expired, oldest first."""
+    """Return a patient's recovery proposals that have not expired, oldest first.
+
+    Args:
+        patient: The patient's id.
+
+    Returns:
+        The proposals' state entries.
+    """
     tip_ms = await session.tip_ms()
     return await CertifiedState(session.rpc).judge(
         lambda state: contract.open_proposals(state, patient, tip_ms)

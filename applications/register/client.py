@@ -81,8 +81,15 @@ async def enter(
 ) -> list[Taken]:
     """Register trials as their owner, accepting or rejecting each one independently.
 
-    A registration that matches one of this institution's trials by registry or sponsor number becomes a new
-    version, unless it is already recorded. If `trial` is given, all registrations are versions of that trial.
+    A registration that matches one of this institution's trials by registry or sponsor number becomes a new version,
+    unless it is already recorded. If `trial` is given, all registrations are versions of that trial.
+
+    Args:
+        registrations: The registrations.
+        trial: The id of an existing trial. None matches each registration by its numbers.
+
+    Returns:
+        One result for each registration, in order. A rejected one has its error in `refusal`.
     """
     taken: list[Taken] = []
     for group in _groups(registrations):
@@ -92,6 +99,15 @@ async def enter(
 
 async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, media_type: MediaType) -> Taken:
     """Publish a protocol, analysis plan, consent form or registration as a trial's next version. Idempotent.
+
+    Args:
+        trial: The trial's id.
+        paper: The kind of document.
+        content: The file's content.
+        media_type: The file's media type.
+
+    Returns:
+        The trial and version. `done` is None if the file was already recorded.
 
     Raises:
         Refused: `register.*` or `documents.*`.
@@ -115,7 +131,18 @@ async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, me
 async def commit(session: Session, paper: Paper, content: bytes, trial: bytes | None = None) -> Closed:
     """Commit to a file, without publishing it, as the next version of `trial` or of a new trial.
 
-    Keep the file unchanged in order to publish it later. Raises `register.*` errors.
+    Keep the file unchanged in order to publish it later.
+
+    Args:
+        paper: The kind of document.
+        content: The file's content.
+        trial: The trial's id. None creates a new trial.
+
+    Returns:
+        The trial, the version and the code that verifies the file. `done` is None if it was already committed.
+
+    Raises:
+        Refused: `register.*`, `identity.not_an_institution`, and as `Session.submit`.
     """
     operations: list[Operation] = []
     versions = 0
@@ -142,7 +169,17 @@ async def open(
     media_type: MediaType,
     code: bytes | None = None,
 ) -> Committed:
-    """Publish the file of a committed version. `code` is needed unless this wallet made the commitment.
+    """Publish the file of a committed version.
+
+    Args:
+        trial: The trial's id.
+        version: The version number, from 1.
+        content: The unchanged file that was committed to.
+        media_type: The file's media type.
+        code: The code from `commit`. It is needed unless this wallet made the commitment.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `register.other_file` before anything is sent, other `register.*` codes, or `documents.*`.
@@ -168,13 +205,36 @@ async def open(
 
 
 async def approve(session: Session, trial: bytes, version: int, from_day: date) -> Committed:
-    """Record an ethics committee's approval of a version, valid from `from_day`. Raises `register.*` errors."""
+    """Record an ethics committee's approval of a version, valid from `from_day`.
+
+    Args:
+        trial: The trial's id.
+        version: The version number, from 1.
+        from_day: The approval's start date.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `register.*`, `identity.not_an_institution`, and as `Session.submit`.
+    """
     body = contract.Approve(trial, version, max(0, dates.number_of(from_day)))
     return await session.act("register.approve", body, certified=True)
 
 
 async def revoke(session: Session, trial: bytes, version: int) -> Committed:
-    """Revoke an approval from now on; the history still shows it. Raises `register.*` errors."""
+    """Revoke an approval from now on; the history still shows it.
+
+    Args:
+        trial: The trial's id.
+        version: The version number, from 1.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `register.*`, and as `Session.submit`.
+    """
     return await session.act("register.revoke", contract.Revoke(trial, version), certified=True)
 
 

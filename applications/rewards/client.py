@@ -86,8 +86,19 @@ class Signed(NamedTuple):
 async def open(session: Session, rules: contract.Open, places: Places | None = None) -> Committed:
     """Open a programme for the session's institution, or change its rules.
 
-    With `places`, the same transaction reserves the programme's money for rewards. That is required once, and can
-    be repeated to add places.
+    With `places`, the same transaction reserves the programme's money for rewards. That is required once, and can be
+    repeated to add places.
+
+    Args:
+        rules: The programme's name, end time and rewards.
+        places: The institutions that accept the vouchers, and the vouchers' lifetime.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.unknown`, `identity.not_an_institution`, `identity.status_unchanged`, `rewards.too_many`,
+            `rewards.bad_rules`, and as `Session.submit`.
     """
 
     async def say(part: Session) -> Committed:
@@ -112,6 +123,14 @@ async def mark(
 
     Several institutions compute it jointly, and none of them learns the identifier.
 
+    Args:
+        programme: The programme's id.
+        number: The national identifier.
+        members: The institutions that compute the hash, as from `patients.all_members`.
+
+    Returns:
+        The hash, for `admit`.
+
     Raises:
         Refused: `rewards.unknown`, `rewards.wrong_number` or `patients.*`.
     """
@@ -133,12 +152,39 @@ async def admit(
     instead: bool = False,
     keep: Keep | None = None,
 ) -> Committed:
-    """Admit a member, as an admitting institution. With `instead`, the new key replaces a member's lost one."""
+    """Admit a member, as an admitting institution.
+
+    Args:
+        programme: The programme's id.
+        member: The member's id.
+        mark: The result of `mark`, if the programme requires a national identifier.
+        instead: Whether the new key replaces a member's lost one.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `rewards.unknown`, `rewards.over`, `rewards.no_admitter`, `rewards.number_asked`,
+            `rewards.admitted_already`, `rewards.no_member`, and as `Session.submit`.
+    """
     return await _submit(session, [("rewards.admit", contract.Admit(programme, member, mark, instead))], keep)
 
 
 async def confirm(session: Session, keys: Sequence[bytes], *, keep: Keep | None = None) -> Committed:
-    """Confirm an attendance for each key. The keys are sorted, so that the chain does not reveal who came when."""
+    """Confirm an attendance for each key. The keys are sorted, so that the chain does not reveal who came when.
+
+    Args:
+        keys: The public keys of the attendances, at most CONFIRMED_MAX.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.unknown`, `identity.not_an_institution`, `identity.status_unchanged`, and as
+            `Session.submit`.
+    """
     require_at_most(keys, CONFIRMED_MAX, "codes", "confirm the others after them")
     return await _submit(session, [("rewards.confirm", contract.Confirm(one)) for one in sorted(keys)], keep)
 
@@ -148,8 +194,16 @@ async def earn(
 ) -> NewReward:
     """Claim a reward with a member's secret and the key that proves the activity (`thing`).
 
-    Any session will do, because `carrier`, or else the node's institution, relays the claim. Idempotent: the
-    voucher is derived from the two secrets, so a repeated call returns the same one.
+    Any session will do, because `carrier`, or else the node's institution, relays the claim. Idempotent: the voucher
+    is derived from the two secrets, so a repeated call returns the same one.
+
+    Args:
+        member: The member's secret.
+        thing: The key that proves the activity.
+        carrier: The id of the institution that relays the claim.
+
+    Returns:
+        The voucher's code, link and amount. `done` is None if it had already been earned.
 
     Raises:
         Refused: `rewards.*`, `accounts.not_enough` or `carrying.*`.
@@ -179,7 +233,20 @@ def signed(
     seen: ClaimableActivity,
     time_ms: int,
 ) -> Signed:
-    """Sign a reward claim and the creation of its voucher, with the member's key and the activity's key."""
+    """Sign a reward claim and the creation of its voucher, with the member's key and the activity's key.
+
+    Args:
+        member: The member's secret.
+        thing: The key that proves the activity.
+        chain_id: The network's 32-byte id.
+        programme: The programme's id.
+        currency: The currency's id.
+        seen: The attested activity.
+        time_ms: The current block time, in milliseconds since 1970.
+
+    Returns:
+        The two signed operations in submission order, and the voucher.
+    """
     end_ms = (time_ms // SIGNED_FOR_MS + 2) * SIGNED_FOR_MS
     make: MakeEarned = plugins.offered("earned")
     secret = member.voucher_secret(about_key(thing.public))
@@ -202,7 +269,17 @@ def signed(
 
 
 async def clear(session: Session, members: Sequence[bytes]) -> Committed:
-    """Delete the memberships of a programme that has ended."""
+    """Delete the memberships of a programme that has ended.
+
+    Args:
+        members: The members' ids, at most `contract.CLEARED_MAX`.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `rewards.no_member`, `rewards.still_runs`, and as `Session.submit`.
+    """
     require_at_most(members, contract.CLEARED_MAX, "members", "clear the others after them")
     return await _submit(session, [("rewards.clear", contract.Clear(list(members)))])
 

@@ -88,7 +88,17 @@ async def begin(
     apart: Sequence[Apart] = (),
     identifier: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Create a trial as its sponsor, and return its 16-byte id and the transaction.
+    """Create a trial as its sponsor.
+
+    Args:
+        committee: The ethics committee's id.
+        drawn: The design and roles of the randomisation, or None if the trial has none.
+        numbered: Whether enrolment requires a tag of the participant's national identifier.
+        apart: The trials whose participants are excluded.
+        identifier: The trial's id. The default is a random one.
+
+    Returns:
+        The trial's 16-byte id and the committed transaction.
 
     Raises:
         Refused: `trials.unknown` if a trial in `apart` does not exist, because that exclusion would have no effect
@@ -103,12 +113,36 @@ async def begin(
 
 
 async def admit(session: Session, which: bytes, site: bytes, dispenser: bytes | None = None) -> Committed:
-    """Add a site to a trial. `dispenser`, by default the site itself, receives its participants' allocations."""
+    """Add a site to a trial.
+
+    Args:
+        which: The trial's id.
+        site: The site's id.
+        dispenser: The institution that receives the site's allocations. The default is the site itself.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, `identity.not_an_institution`,
+            `trials.not_apart`, and as `Session.submit`.
+    """
     return await _act(session, "admit", trial.Admit(which, site, dispenser or site))
 
 
 async def dismiss(session: Session, which: bytes, site: bytes) -> Committed:
-    """Close a site to new enrolment."""
+    """Close a site to new enrolment.
+
+    Args:
+        which: The trial's id.
+        site: The site's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
+    """
     return await _act(session, "dismiss", trial.Dismiss(which, site))
 
 
@@ -117,7 +151,19 @@ async def submit(
 ) -> tuple[int, Committed]:
     """Submit the next version of the consent form or protocol to the ethics committee, and return its number.
 
-    A form is published and a protocol is not. Raises `trials.not_next` if the latest version is identical.
+    A form is published and a protocol is not.
+
+    Args:
+        which: The trial's id.
+        paper: Whether the document is the consent form or the protocol.
+        content: The file's content.
+        media_type: The file's media type.
+
+    Returns:
+        The version number and the committed transaction.
+
+    Raises:
+        Refused: `trials.not_next` if the latest version is identical; otherwise as `Session.submit`.
     """
     course = await queries.course(session, which)
     if paper == "form":
@@ -139,7 +185,22 @@ async def submit(
 async def enforce(
     session: Session, which: bytes, version: int, *, from_ms: int = 0, again_by_ms: int | None = None
 ) -> Committed:
-    """Make an approved consent form current from `from_ms`, with an optional deadline for re-consent."""
+    """Make an approved consent form current from `from_ms`, with an optional deadline for re-consent.
+
+    Args:
+        which: The trial's id.
+        version: The document's version number.
+        from_ms: The start time, in milliseconds since 1970. A time in the past means now.
+        again_by_ms: The time by which participants who signed an older form must sign this one. None requires no
+            re-consent.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.not_approved`, `trials.form_over`, `trials.too_soon`,
+            `trials.not_next`, and as `Session.submit`.
+    """
     return await _act(session, "enforce", documents.Enforce(which, version, from_ms, again_by_ms))
 
 
@@ -150,19 +211,54 @@ async def register(
     outcomes: Sequence[str],
     media_type: MediaType = "application/json",
 ) -> Committed:
-    """Publish the trial's registration, with the texts of its primary outcomes."""
+    """Publish the trial's registration, with the texts of its primary outcomes.
+
+    Args:
+        which: The trial's id.
+        content: The file's content.
+        outcomes: The texts of the primary outcomes.
+        media_type: The file's media type.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, `documents.withdrawn`, and as
+            `Session.submit`.
+    """
     document = await publishing.publish(session, "registration", content, media_type)
     body = documents.Register(which, document, documents.outcomes_of(list(outcomes)))
     return await _act(session, "register", body)
 
 
 async def plan(session: Session, which: bytes, content: bytes) -> Committed:
-    """Record the hash of the final statistical analysis plan."""
+    """Record the hash of the final statistical analysis plan.
+
+    Args:
+        which: The trial's id.
+        content: The file's content.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, and as `Session.submit`.
+    """
     return await _act(session, "plan", data.Plan(which, sha256(content).digest()))
 
 
 async def lock(session: Session, which: bytes) -> Committed:
-    """Lock the data of all sites permanently."""
+    """Lock the data of all sites permanently.
+
+    Args:
+        which: The trial's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, and as `Session.submit`.
+    """
     return await _act(session, "lock", data.Lock(which))
 
 
@@ -172,6 +268,19 @@ async def report(
     """Publish results with the texts of their primary outcomes.
 
     The checks run first, so a rejected report stays private.
+
+    Args:
+        which: The trial's id.
+        content: The file's content.
+        outcomes: The texts of the primary outcomes.
+        media_type: The file's media type.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.not_ready`, `trials.unknown`, `trials.not_yours`, `trials.other_outcomes`,
+            `documents.withdrawn`, and as `Session.submit`.
     """
     asked = documents.outcomes_of(list(outcomes))
     known = await queries.look(session, which)
@@ -190,6 +299,17 @@ async def alert(
     """Record an unexpected serious adverse reaction and return its id.
 
     Its report is due in 7 days if it was `fatal` or life-threatening, and otherwise in 15.
+
+    Args:
+        which: The trial's id.
+        fatal: Whether the reaction was fatal or life-threatening.
+        reaction: The reaction's id. The default is a random one.
+
+    Returns:
+        The reaction's id and the committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
     """
     made = reaction or new_id()
     body = data.Alert(which, made, DAYS_IF_FATAL if fatal else DAYS)
@@ -197,7 +317,18 @@ async def alert(
 
 
 async def notify(session: Session, reaction: bytes, text: str) -> Committed:
-    """Send the ethics committee a report or follow-up on a reaction. Raises `trials.bad_text` for invalid text."""
+    """Send the ethics committee a report or follow-up on a reaction.
+
+    Args:
+        reaction: The id from `alert`.
+        text: The report, of at most REPORT_CHARS_MAX characters.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.bad_text` for invalid text, `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
+    """
     require_text("the report", text, REPORT_CHARS_MAX)
     known = await session.state(data.REACTIONS, reaction)
     if known is None:
@@ -211,12 +342,36 @@ async def notify(session: Session, reaction: bytes, text: str) -> Committed:
 
 
 async def approve(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
-    """Approve a version of the protocol or consent form."""
+    """Approve a version of the protocol or consent form.
+
+    Args:
+        which: The trial's id.
+        paper: Whether the document is the consent form or the protocol.
+        version: The document's version number.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.not_yours`, `trials.unknown`, `trials.approved_already`, and as `Session.submit`.
+    """
     return await _act(session, "approve", documents.Approve(which, paper, version))
 
 
 async def revoke(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
-    """Revoke an approval, so that no participant can be enrolled under that version."""
+    """Revoke an approval, so that no participant can be enrolled under that version.
+
+    Args:
+        which: The trial's id.
+        paper: Whether the document is the consent form or the protocol.
+        version: The document's version number.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.not_yours`, `trials.unknown`, `trials.not_approved`, and as `Session.submit`.
+    """
     return await _act(session, "revoke", documents.Revoke(which, paper, version))
 
 
@@ -226,6 +381,12 @@ async def revoke(session: Session, which: bytes, paper: documents.Kind, version:
 async def consent(session: Session, signed: Carried[participants.Consent]) -> Committed:
     """Submit a participant's signed consent. Only their site can submit the first one.
 
+    Args:
+        signed: The consent that the participant signed.
+
+    Returns:
+        The committed transaction.
+
     Raises:
         Refused: `carried.*` or `trials.*`.
     """
@@ -234,13 +395,34 @@ async def consent(session: Session, signed: Carried[participants.Consent]) -> Co
 
 
 async def leave(session: Session, signed: Carried[participants.Leave]) -> Committed:
-    """Relay a participant's signed withdrawal. Any network member can do this."""
+    """Relay a participant's signed withdrawal. Any network member can do this.
+
+    Args:
+        signed: The withdrawal that the participant signed.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.no_consent`, `carried.other_carrier`, `carried.over`, `carried.bad_signature`,
+            `carried.used_already`, `trials.left`, and as `Session.submit`.
+    """
     await _dry_run(session, "leave", signed.body)
     return await _relay(session, signed)
 
 
 async def discharge(session: Session, participant: bytes) -> Committed:
-    """Withdraw a participant, as their site."""
+    """Withdraw a participant, as their site.
+
+    Args:
+        participant: The participant's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.not_yours`, `trials.left`, and as `Session.submit`.
+    """
     return await _act(session, "discharge", participants.Discharge(participant))
 
 
@@ -249,8 +431,14 @@ async def enrol(
 ) -> Committed:
     """Enrol a participant who has consented, under the approved protocol or the given version.
 
-    `tag` (from `national_identifiers.tagger`) computes tags of their national identifier, which are checked against
-    the trials that exclude this one.
+    Args:
+        participant: The participant's id.
+        tag: Computes tags of the participant's national identifier, which are checked against the trials that
+            exclude this one (see `national_identifiers.tagger`).
+        protocol: The protocol version. The default is the approved one.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `trials.elsewhere` if they are in such a trial.
@@ -280,12 +468,31 @@ async def enrol(
 
 
 async def randomise(session: Session, participant: bytes, stratum: int = 0) -> Committed:
-    """Give an enrolled participant the next position in their stratum's allocation list."""
+    """Give an enrolled participant the next position in their stratum's allocation list.
+
+    Args:
+        participant: The participant's id.
+        stratum: The stratum's number, from 0.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.not_yours`, `trials.unknown`, `trials.locked`, `trials.left`, `trials.no_consent`,
+            `trials.assigned_already`, `trials.full`, and as `Session.submit`.
+    """
     return await _act(session, "randomise", randomisation.Randomise(participant, stratum))
 
 
 async def record(session: Session, which: bytes, book: SiteLog) -> list[Committed]:
     """Submit the entries of a site's log that are not yet on the ledger. It is safe to retry after a failure.
+
+    Args:
+        which: The trial's id.
+        book: The site's log for this trial.
+
+    Returns:
+        One committed transaction for each new batch of entries.
 
     Raises:
         Refused: `trials.bad_book` if the log is an outdated copy.
@@ -356,7 +563,17 @@ async def _batch(
 
 
 async def commit(session: Session, which: bytes) -> Committed:
-    """Commit to a randomisation seed derived from the wallet, as one of the trial's two seed providers."""
+    """Commit to a randomisation seed derived from the wallet, as one of the trial's two seed providers.
+
+    Args:
+        which: The trial's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
+    """
     drawn = trial.drawing_of((await queries.look(session, which)).trial)
     seed = unblinded.own_seed(session.wallet, which)
     sealed = await _encrypt_for(session, [drawn.keeper], SeedText(seed))
@@ -367,7 +584,17 @@ async def commit(session: Session, which: bytes) -> Committed:
 
 
 async def draw(session: Session, which: bytes) -> Committed:
-    """Generate the allocation list from both seeds and commit to its root, as the unblinded statistician."""
+    """Generate the allocation list from both seeds and commit to its root, as the unblinded statistician.
+
+    Args:
+        which: The trial's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
+    """
     await _dry_run(session, "draw", randomisation.Draw(which, bytes(32)))  # reports whose seed is missing
     arms = await unblinded.own_list(session, which)
     return await _act(session, "draw", randomisation.Draw(which, arms.root))
@@ -376,8 +603,15 @@ async def draw(session: Session, which: bytes) -> Committed:
 async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) -> list[bytes]:
     """Send new allocations to their pharmacies and the emergency service, as the unblinded statistician.
 
-    `again` lists participants whose allocation must be resent. Returns the participants whose allocations were
-    sent.
+    Args:
+        which: The trial's id.
+        again: The participants whose allocation must be resent.
+
+    Returns:
+        The ids of the participants whose allocations were sent.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
     """
     known = await queries.look(session, which)
     desk = trial.drawing_of(known.trial).desk
@@ -396,7 +630,18 @@ async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) ->
 
 
 async def unblind(session: Session, folder: Path) -> list[bytes]:
-    """Record the emergency unblindings from a folder on the ledger, and return the newly recorded participants."""
+    """Record the emergency unblindings from a folder on the ledger, and return the newly recorded participants.
+
+    Args:
+        folder: The folder in which the emergency service saved its unblindings.
+
+    Returns:
+        The ids of the newly recorded participants.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.unknown`, `trials.not_yours`, `trials.bad_hour`,
+            `trials.opened_already`, and as `Session.submit`.
+    """
     entered: list[bytes] = []
     for one in await asyncio.to_thread(emergency.openings, folder):
         if await session.state(randomisation.OPENINGS, one.participant) is None:
@@ -408,7 +653,17 @@ async def unblind(session: Session, folder: Path) -> list[bytes]:
 
 
 async def interim(session: Session, which: bytes) -> Committed:
-    """Send all allocations so far to the monitors only, as the unblinded statistician."""
+    """Send all allocations so far to the monitors only, as the unblinded statistician.
+
+    Args:
+        which: The trial's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.not_next`, and as `Session.submit`.
+    """
     known = await queries.look(session, which)
     monitors = trial.drawing_of(known.trial).monitors
     arms = await unblinded.own_list(session, which)
@@ -425,6 +680,17 @@ async def reveal(session: Session, which: bytes, seeder: bytes | None = None) ->
     """Reveal the session's seed or, as the unblinded statistician, that of a `seeder` who fails to.
 
     With both seeds revealed, anyone can verify the randomisation (`unblinded.check`).
+
+    Args:
+        which: The trial's id.
+        seeder: The id of the seed provider. The default is the session's identity.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.no_plan`, `trials.not_yours`, `trials.other_seed`, `trials.taken`, and as
+            `Session.submit`.
     """
     whose = seeder or session.identity
     seed = unblinded.own_seed(session.wallet, which)
@@ -438,7 +704,19 @@ async def reveal(session: Session, which: bytes, seeder: bytes | None = None) ->
 
 
 async def count(session: Session, document: bytes, patients: Sequence[bytes]) -> tuple[int, Committed]:
-    """Publish a lower bound on how many of these patients are eligible and consent to research, or 0 if under 11."""
+    """Publish a lower bound on how many of these patients are eligible and consent to research, or 0 if under 11.
+
+    Args:
+        document: The digest of the published recruitment call.
+        patients: The ids of the patients to consider.
+
+    Returns:
+        The published lower bound and the committed transaction.
+
+    Raises:
+        Refused: `trials.locked`, `trials.unknown`, `trials.no_call`, `identity.not_an_institution`,
+            `trials.small_count`, `trials.taken`, and as `Session.submit`.
+    """
     call = await recruiting.call_of(session, document)
     # fail before any chart is read
     await _dry_run(session, "count", recruitment.Count(call.trial, document, 0))
@@ -449,8 +727,19 @@ async def count(session: Session, document: bytes, patients: Sequence[bytes]) ->
 async def invite(session: Session, document: bytes, patients: Sequence[bytes], book: SiteLog) -> int:
     """Invite the patients who are eligible, consent to research and have not been invited to this trial before.
 
-    Returns their number, which is not disclosed to others. `book` is the trial's site log. A repeated call resumes
-    after a failure.
+    A repeated call resumes after a failure.
+
+    Args:
+        document: The digest of the published recruitment call.
+        patients: The ids of the patients to consider.
+        book: The site's log for this trial.
+
+    Returns:
+        The number of patients invited, which is not disclosed to others.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.no_call`, `identity.not_an_institution`, `trials.locked`,
+            `trials.not_approved`, `trials.taken`, and as `Session.submit`.
     """
     call = await recruiting.call_of(session, document)
     await recruiting.send_last(session, call.trial, book)  # it may have been saved but not sent
@@ -474,6 +763,17 @@ async def answer(
 
     A `reach` of None declines. That withdraws an earlier acceptance, and otherwise sends nothing, so a refusal
     leaves no trace.
+
+    Args:
+        invited: The patient's invitation.
+        reach: The contact details, or None to decline.
+        site: The site that receives the contact details. With None, `recruiting.site_for` chooses it.
+
+    Returns:
+        The committed transaction, or None if nothing was sent.
+
+    Raises:
+        Refused: `trials.*`, `carried.*`, `carrying.*`.
     """
     own, sealed = invited.own, None
     if reach is None:

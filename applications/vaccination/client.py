@@ -58,12 +58,34 @@ async def permit(session: Session, institution: bytes, called: str, until_ms: in
     """Authorise an institution to vaccinate until `until_ms`, as an issuer who vouches for its name.
 
     An end in the past revokes the authorisation.
+
+    Args:
+        institution: The institution's id.
+        called: The institution's name.
+        until_ms: The end time, in milliseconds since 1970.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.role_missing`, `vaccination.not_permitted`, `vaccination.permitted_by_another`, and as
+            `Session.submit`.
     """
     return await _submit(session, "vaccination.permit", contract.Permit(institution, called, until_ms))
 
 
 async def certify(session: Session, one: Vaccination) -> Issued:
-    """Certify a vaccination, as the institution that gave it. Raises `vaccination.*` errors."""
+    """Certify a vaccination, as the institution that gave it.
+
+    Args:
+        one: The vaccination.
+
+    Returns:
+        The certificate. `done` is None if the vaccination had already been certified.
+
+    Raises:
+        Refused: `vaccination.*`, and as `Session.submit`.
+    """
     entry.require_plausible(one, await last_day(session))
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
@@ -88,6 +110,15 @@ async def certify_all(session: Session, several: Sequence[Vaccination]) -> Async
 
     An invalid entry yields an outcome with its error. A network failure ends the iteration, and repeating the call
     resumes it.
+
+    Args:
+        several: The vaccinations.
+
+    Yields:
+        One outcome for each vaccination, whose `place` is its index in `several`.
+
+    Raises:
+        Refused: `vaccination.not_permitted`, and any error other than `vaccination.*`.
     """
     first: dict[bytes, int] = {}
     for place, one in enumerate(several):
@@ -101,7 +132,18 @@ async def certify_all(session: Session, several: Sequence[Vaccination]) -> Async
 
 
 async def correct(session: Session, old: bytes, one: Vaccination) -> Issued:
-    """Replace the certificate whose key is `old` with a corrected one. Raises `vaccination.*` errors."""
+    """Replace the certificate whose key is `old` with a corrected one.
+
+    Args:
+        old: The public key of the certificate to replace.
+        one: The corrected vaccination.
+
+    Returns:
+        The new certificate. `done` is None if the correction had already been recorded.
+
+    Raises:
+        Refused: `vaccination.*`, and as `Session.submit`.
+    """
     entry.require_plausible(one, await last_day(session))
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
@@ -117,7 +159,13 @@ async def correct(session: Session, old: bytes, one: Vaccination) -> Issued:
 async def withdraw(session: Session, key: bytes, root: bytes | None = None) -> Committed:
     """Withdraw a certificate, as the institution that issued it. Online checks report this from now on.
 
-    Pass the `root` of the intended certificate, because a correction can keep the same key.
+    Args:
+        key: The certificate's public key.
+        root: The intended certificate's root. Pass it because a correction can keep the same key. None skips the
+            check.
+
+    Returns:
+        The committed transaction.
 
     Raises:
         Refused: `vaccination.corrected` if `root` belongs to a certificate that has been replaced.
@@ -133,6 +181,12 @@ async def withdraw(session: Session, key: bytes, root: bytes | None = None) -> C
 async def refresh(session: Session, shown: Certificate) -> Certificate:
     """Return the certificate with a receipt of its current state.
 
+    Args:
+        shown: The certificate.
+
+    Returns:
+        A copy of the certificate with the new receipt.
+
     Raises:
         Refused: `vaccination.*` if it is corrected, withdrawn or invalid.
     """
@@ -145,7 +199,14 @@ async def refresh(session: Session, shown: Certificate) -> Certificate:
 
 
 def secret_of(session: Session, one: Vaccination) -> bytes:
-    """Derive the 32-byte secret of a vaccination's certificate, which only its institution and its holder know."""
+    """Derive the 32-byte secret of a vaccination's certificate, which only its institution and its holder know.
+
+    Args:
+        one: The vaccination.
+
+    Returns:
+        The secret, which is the same each time for the same vaccination.
+    """
     wallet = session.wallet
     return bytes(_SECRET.digest(wallet.point_secret, session.chain_id, entry.identity_digest(one)))
 
@@ -187,7 +248,11 @@ def _root(secret: bytes, one: Vaccination) -> bytes:
 
 
 async def last_day(session: Session) -> date:
-    """Return the latest date that has begun in any time zone, by block time."""
+    """Return the latest date that has begun in any time zone, by block time.
+
+    Returns:
+        The date.
+    """
     now = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC)
     return (now + FIRST_ZONE).date()
 

@@ -76,12 +76,35 @@ class Fee(NamedTuple):
 
 
 async def permit(session: Session, practitioner: bytes, region: str, until_ms: int) -> Committed:
-    """Authorise a practitioner to see patients in a region until `until_ms`. Requires the issuer role."""
+    """Authorise a practitioner to see patients in a region until `until_ms`. Requires the issuer role.
+
+    Args:
+        practitioner: The practitioner's id.
+        region: The region's code. A country covers its subdivisions.
+        until_ms: The end time, in milliseconds since 1970. A time in the past revokes the permit.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.role_missing`, `visit.not_permitted`, `visit.permitted_by_another`, and as
+            `Session.submit`.
+    """
     return await _submit(session, "visit.permit", contract.Permit(practitioner, region, until_ms))
 
 
 async def form(session: Session, document: bytes) -> Committed:
-    """Set the published consent form that a clinic's patients agree to by joining."""
+    """Set the published consent form that a clinic's patients agree to by joining.
+
+    Args:
+        document: The digest of the published form.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `documents.withdrawn`, `visit.not_the_clinic`, and as `Session.submit`.
+    """
     return await _submit(session, "visit.form", contract.UseForm(document))
 
 
@@ -96,10 +119,25 @@ async def offer(
     fee: Fee | None = None,
     who: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Offer a practitioner's slots as a clinic, and return the offer's id and the transaction.
+    """Offer a practitioner's slots as a clinic.
 
-    `practitioner` must hold the licence's key. `who` is the identity that the key signs for, if not the wallet's
-    own. `derive_session_key` derives the offer's session key.
+    `derive_session_key` derives the offer's session key.
+
+    Args:
+        practitioner: The practitioner's wallet, which must hold the licence's key.
+        licence: The licence's id.
+        from_ms: The start of the first slot, in milliseconds since 1970.
+        minutes: The length of each slot.
+        places: The number of consecutive slots.
+        fee: The fee and cancellation notice. None means that visits are free.
+        who: The identity that `practitioner` signs for. The default is its own.
+
+    Returns:
+        The offer's id and the committed transaction.
+
+    Raises:
+        Refused: `visit.bad_hours`, `visit.not_licensed`, `visit.overlapping`, `visit.not_the_clinic`, `visit.taken`,
+            and as `Session.submit`.
     """
     identifier = new_id()
     plain = contract.Offer(
@@ -124,17 +162,48 @@ async def offer(
 
 
 async def offer_signed(session: Session, body: contract.Offer) -> Committed:
-    """Submit an offer that the practitioner co-signed on their own device."""
+    """Submit an offer that the practitioner co-signed on their own device.
+
+    Args:
+        body: The offer with the practitioner's co-signature.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.bad_hours`, `visit.not_licensed`, `visit.overlapping`, `visit.not_the_clinic`, `visit.taken`,
+            and as `Session.submit`.
+    """
     return await _submit(session, "visit.offer", body)
 
 
 async def withdraw(session: Session, identifier: bytes) -> Committed:
-    """Close an offer to new bookings. The practitioner's time is released once no slot is booked."""
+    """Close an offer to new bookings. The practitioner's time is released once no slot is booked.
+
+    Args:
+        identifier: The offer's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.not_the_clinic`, and as `Session.submit`.
+    """
     return await _submit(session, "visit.withdraw", contract.Withdraw(identifier))
 
 
 async def clear(session: Session, *ids: bytes) -> Committed:
-    """Remove visits and offers that ended at least thirty days ago, and skip the rest. Anyone can call this."""
+    """Remove visits and offers that ended at least thirty days ago, and skip the rest. Anyone can call this.
+
+    Args:
+        ids: The ids of the visits and offers.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.stands`, and as `Session.submit`.
+    """
     return await _submit(session, "visit.clear", contract.Clear(list(ids)))
 
 
@@ -152,10 +221,22 @@ async def book(
     payer: bytes | None = None,
     own: BookingToken | None = None,
 ) -> BookingToken:
-    """Book a slot for a patient who will be in `region`, and return the token that authorises all their later steps.
+    """Book a slot for a patient.
 
-    The fee is held from `voucher`, unless `payer` has already put it in escrow. Pass a saved token as `own` to
-    retry: the slot is booked only once.
+    Args:
+        found: The offer.
+        place: The slot's number within the offer, from 0.
+        written: The patient's booking note.
+        region: The code of the region in which the patient will be.
+        voucher: The code of the voucher from which the fee is held.
+        payer: The id of a payer that has already put the fee in escrow, in place of a voucher.
+        own: A saved token, for a retry: the slot is booked only once. None creates a new token.
+
+    Returns:
+        The token that authorises all the patient's later steps.
+
+    Raises:
+        Refused: `visit.not_paid`, `visit.taken`, other `visit.*` codes, `accounts.*`, `carrying.*`.
     """
     made, clinic = own or booking_token.new(), found.offer.clinic
     before = None if own is None else await session.state(contract.VISITS, own.visit)
@@ -186,7 +267,16 @@ async def book(
 
 
 async def write_again(session: Session, found: VisitDetails, written: Letter, own: BookingToken) -> None:
-    """Resend the booking note of a visit after an interrupted booking. Raises `visit.bad_letter` if it differs."""
+    """Resend the booking note of a visit after an interrupted booking.
+
+    Args:
+        found: The visit's details.
+        written: The patient's booking note.
+        own: The patient's booking token.
+
+    Raises:
+        Refused: `visit.bad_letter` if it differs.
+    """
     known = await session.identity_of(found.visit.clinic)
     sealed = booking_note.seal(written, own, known.encryption_key)
     if private_data.letter_digest(sealed) != found.visit.text:
@@ -216,7 +306,18 @@ async def _pledged(
 
 
 async def read_letter(session: Session, found: VisitDetails, own: BookingToken | None = None) -> Letter:
-    """Fetch and decrypt a booking note, as the clinic or with the token. Raises `letters.*` or `visit.bad_letter`."""
+    """Fetch and decrypt a booking note, as the clinic or with the token.
+
+    Args:
+        found: The visit's details.
+        own: The patient's booking token, or None for the clinic.
+
+    Returns:
+        The booking note.
+
+    Raises:
+        Refused: `letters.*` or `visit.bad_letter`.
+    """
     key = None if own is None else own.signing
     sealed = await private_data.fetch(
         await _in_time(session), (), contract.LETTER, found.id, key, digest=found.visit.text
@@ -232,6 +333,16 @@ async def letters_of(
     """Return booking notes by visit id, as the clinic or with a token.
 
     Notes that have not arrived or cannot be decrypted are omitted, because a visit can take place without one.
+
+    Args:
+        found: The visits.
+        own: The patient's booking token, or None for the clinic.
+
+    Returns:
+        The readable notes by visit id.
+
+    Raises:
+        Refused: `rpc.*`.
     """
     turn = asyncio.Semaphore(READ_AT_ONCE)
 
@@ -258,10 +369,20 @@ async def join(
     visit: bytes | None = None,
     agreed: bytes | None = None,
 ) -> Committed:
-    """Check in to a visit: as the patient with the token, or as the clinician with the session key and visit id.
+    """Check in to a visit, as the patient or the clinician.
 
-    A patient thereby agrees to the clinic's consent form. `agreed` is the form that they read, by default the
-    current one.
+    A patient thereby agrees to the clinic's consent form.
+
+    Args:
+        who: The patient's booking token or the clinician's session key.
+        visit: The visit's id, which only a clinician must pass.
+        agreed: The digest of the consent form that the patient read. The default is the current one.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.*`, `carrying.*`.
     """
     named = who.visit if isinstance(who, BookingToken) else visit
     if named is None:
@@ -287,9 +408,18 @@ async def end(
     """Record a visit as completed or missed, as its clinic with the clinician's session key (`desk`).
 
     Args:
+        desk: The clinician's session key for the offer.
+        visit: The visit's id.
+        missed: Whether the visit was missed.
         confirmed: The patient's signed confirmation from `confirming`, which makes the fee payable immediately.
         with_: Further calls for the same transaction, such as a note, prescription or claim. Each gets its own
             session and submits once.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: as `end_signed`.
     """
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     said = contract.End(visit, missed, carried.UNSIGNED)
@@ -304,7 +434,21 @@ async def end_signed(
     *,
     with_: Sequence[Act] = (),
 ) -> Committed:
-    """End a visit like `end`, with signatures that the clinician and patient made on their own devices."""
+    """End a visit like `end`, with signatures that the clinician and patient made on their own devices.
+
+    Args:
+        said: The body of `visit.end`, signed by the clinician.
+        confirmed: The patient's signed confirmation, if there is one.
+        with_: Further calls for the same transaction, such as a claim.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.not_the_clinic`, `visit.closed`, `visit.form_out_of_date`,
+            `visit.not_licensed`, `visit.not_permitted`, `visit.not_joined`, `visit.nobody_waited`, and as
+            `Session.submit`.
+    """
     operations = [registry.operation("visit.end", said)]
     if confirmed is not None:
         operations.append(registry.operation("visit.confirm", confirmed))
@@ -315,19 +459,47 @@ async def end_signed(
 
 
 def confirming(session: Session, own: BookingToken, not_after_ms: int) -> Carried[contract.Confirm]:
-    """Sign a patient's confirmation that the visit took place, for the clinic to submit with `end`."""
+    """Sign a patient's confirmation that the visit took place, for the clinic to submit with `end`.
+
+    Args:
+        own: The patient's booking token.
+        not_after_ms: When the signature expires, in milliseconds since 1970.
+
+    Returns:
+        The signed confirmation.
+    """
     body = contract.Confirm(own.visit, carried.UNSIGNED)
     return _signed(session, own.signing, "visit.confirm", body, not_after_ms, None)
 
 
 async def confirm(session: Session, own: BookingToken) -> Committed:
-    """Confirm as the patient, after the visit has ended, that it took place."""
+    """Confirm as the patient, after the visit has ended, that it took place.
+
+    Args:
+        own: The patient's booking token.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.closed`, `carrying.*`.
+    """
     body = contract.Confirm(own.visit, carried.UNSIGNED)
     return await _sign_and_relay(session, own.signing, "visit.confirm", body, await show(session, own.visit))
 
 
 async def object(session: Session, own: BookingToken) -> Committed:  # named after its operation
-    """Dispute as the patient, within a day, that the visit took place. No fee is then owed."""
+    """Dispute as the patient, within a day, that the visit took place. No fee is then owed.
+
+    Args:
+        own: The patient's booking token.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.closed`, `carrying.*`.
+    """
     body = contract.Object(own.visit, carried.UNSIGNED)
     return await _sign_and_relay(session, own.signing, "visit.object", body, await show(session, own.visit))
 
@@ -336,6 +508,15 @@ async def cancel(session: Session, who: BookingToken | bytes) -> Committed:
     """Cancel a visit: as the patient with the token before it begins, or as the clinic by its id.
 
     If the clinic cancels, no fee is owed and the escrow is refunded immediately.
+
+    Args:
+        who: The patient's booking token, or the visit's id for the clinic.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.not_the_clinic`, `visit.closed`, `visit.begun`, `carrying.*`.
     """
     if isinstance(who, BookingToken):
         body = contract.Cancel(who.visit, carried.UNSIGNED)
@@ -349,7 +530,15 @@ async def cancel(session: Session, who: BookingToken | bytes) -> Committed:
 async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -> Committed:
     """Collect a visit's fee as its clinic, once the patient's day to object has passed.
 
-    `with_` are further calls for the same transaction, such as a claim.
+    Args:
+        visit: The visit's id.
+        with_: Further calls for the same transaction, such as a claim.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.not_the_clinic`, `visit.closed`, `visit.not_yet`, and as `Session.submit`.
     """
     settling = [registry.operation("visit.settle", contract.Settle(visit))]
     acts: list[Act] = [partial(_dry_run_and_submit, operations=settling), _collecting(visit), *with_]
@@ -359,7 +548,11 @@ async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -
 async def tidy(session: Session) -> list[VisitDetails]:
     """Settle or refund a clinic's visits of the past two and next six weeks, wherever possible.
 
-    Returns the affected visits in their previous state.
+    Returns:
+        The affected visits in their previous state.
+
+    Raises:
+        Refused: as `tidy_one`.
     """
     time_ms = await session.tip_ms()
     from_ms = time_ms - contract.SETTLE_MS - DAY_MS
@@ -368,7 +561,18 @@ async def tidy(session: Session) -> list[VisitDetails]:
 
 
 async def tidy_one(session: Session, found: VisitDetails, time_ms: int) -> bool:
-    """Settle or refund one visit as of a block time, and return whether there was anything to do."""
+    """Settle or refund one visit as of a block time, and return whether there was anything to do.
+
+    Args:
+        found: The visit's details.
+        time_ms: The block time, in milliseconds since 1970.
+
+    Returns:
+        True if the visit was settled or cancelled, or its fee was collected or refunded.
+
+    Raises:
+        Refused: as `settle` and `cancel`.
+    """
     follows = found.follows(time_ms)
     if follows == "settle":
         await settle(session, found.id)
