@@ -129,12 +129,21 @@ async def hold(
     """Reserve money for a receiver. Whatever remains at `until_ms` can be refunded.
 
     Args:
+        currency: The currency's id.
+        amount: The amount in minor units.
+        to: The receiver's id.
+        until_ms: The end time, in milliseconds since 1970.
         rule: Who or what authorises the payout.
         fact: The attestation to wait for, if `rule` is "fact".
         source: The paying programme. Defaults to the caller's own account.
+        identifier: The hold's id. The default is a random one.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
 
     Returns:
         The hold's id and the committed transaction.
+
+    Raises:
+        Refused: `accounts.*`, and as `Session.submit`.
     """
     made = identifier or new_id()
     body = contract.Hold(made, currency, source or session.identity, amount, rule, to, None, fact, until_ms)
@@ -157,11 +166,19 @@ async def give(
     The vouchers appear on the chain sorted by id, so their order reveals nothing about the recipients.
 
     Args:
+        currency: The currency's id.
+        amounts: Each voucher's value in minor units.
+        until_ms: When the vouchers expire, in milliseconds since 1970.
+        source: The paying programme. Defaults to the caller's own account.
         vouchers: New, unfunded vouchers that the caller has already saved. By default they are generated.
         is_there: Pass False to skip the dry run if an earlier operation in the same transaction provides the money.
+        keep: Awaited with the signed transaction before submission, so that it can be saved.
 
     Returns:
         The vouchers and the committed transaction.
+
+    Raises:
+        Refused: `accounts.*`, and as `Session.submit`.
     """
     require_at_most(amounts, VOUCHERS_MAX, "vouchers", "issue the rest in a second batch")
     made = list(vouchers) or [voucher.new() for _ in amounts]

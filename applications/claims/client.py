@@ -134,6 +134,7 @@ async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tu
     """Fetch the latest version of a coverage.
 
     Args:
+        shown: The card that the patient presented, as from `payer_of`.
         known: The number of versions that the caller already has.
 
     Returns:
@@ -294,6 +295,8 @@ async def submit(
     """Submit a claim or a prior authorisation request, as the provider.
 
     Args:
+        view: The provider's view of the member card, from `view_of`.
+        text: The claim's content, which is encrypted.
         number: The claim's sequence number among this provider's claims on the card.
         after: The claim that the previous payer adjudicated, if any.
         corrects: The earlier claim that this one replaces or resubmits.
@@ -301,6 +304,7 @@ async def submit(
         evidence: An attestation that supports the claim.
         handed: A patient's service confirmation, which is submitted with the claim as its evidence.
         is_seen: Pass False if an earlier operation in the same transaction makes the evidence.
+        keep: Saves the operation before submission, so that `finish` can resume it.
 
     Returns:
         The claim's id.

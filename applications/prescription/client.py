@@ -101,8 +101,11 @@ async def issue(
 
     Args:
         doctor: The prescriber's wallet, which signs the prescription.
+        prescription: The prescription's content.
+        limits: The limits on its dispensing.
         replaces: An earlier prescription to end in the same transaction.
         others: Further nodes to store the encrypted text on.
+        keep: Saves the operation before submission, so that `finish` can resume it.
 
     Returns:
         The prescription. Give the code of its `slip` to the patient. Keep that of `slip.view` to view, hold,

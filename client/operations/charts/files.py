@@ -270,6 +270,13 @@ async def read(
     After a crash, calling this again resumes the download under the same decision while it is valid.
 
     Args:
+        custodians: The custodians to fetch from.
+        purpose: The purpose of use code.
+        record: The record's id.
+        target: The path to write.
+        progress: Called with (bytes done, total bytes) during the download.
+        application: The id of the application to name in the access log.
+        automated: Whether the access log marks the read as automated.
         asked: An existing decision to try first.
         decisions: A store for decisions. If given, the caller must call its `forget_all` at the end.
 

@@ -115,6 +115,8 @@ async def unlink(
             denials remain until it also unlinks.
         moves: For every record made while linked (see `since`), whether it belongs to the other account.
         keep_denials: Whether to retain the copied denials instead of revoking them.
+        custodians: The custodians to read from.
+        vaults: Other custodians' nodes, as in `records.import_records`.
 
     Returns:
         The moved records.

@@ -229,6 +229,9 @@ async def pass_on(
     Args:
         parent: The id of the transferable consent.
         actor: The id of the new grantee.
+        purposes: The purpose of use codes to delegate.
+        not_before_ms: The start time, in milliseconds since 1970.
+        not_after_ms: The expiry time, in milliseconds since 1970.
         compartments: The compartments to delegate. The default is those of the parent.
 
     Returns:

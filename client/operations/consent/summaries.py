@@ -117,9 +117,11 @@ async def place(
     Only its author can decrypt it without two key holders.
 
     Args:
+        institution: The id of the institution that will hold the summary.
         payload: The summary's content.
         vault: The institution's node.
         patient: The patient, if a guardian or managing organisation places the summary.
+        header: The summary's record header.
 
     Returns:
         The summary's id and the committed transaction.

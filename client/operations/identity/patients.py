@@ -276,6 +276,9 @@ async def register(
 
     Args:
         session: The institution's session, with its own node's token.
+        patient: The patient's id.
+        number: The patient's national identifier.
+        members: The institutions that compute the identifier's tag, as from `all_members`.
         agreed: Who agreed to the registration: the patient or a representative.
 
     Raises:

@@ -242,6 +242,7 @@ async def deliver_shares(
     """Send the key shares of a patient's current epochs to the custodians in `to`. This is idempotent.
 
     Args:
+        patient: The patient's wallet, which holds the compartment secrets.
         to: The custodians' clients, by institution.
         after: The transaction that started the epochs, if custodians may not have certified it yet.
 
