@@ -271,7 +271,8 @@ class ChainStore:
         """
         if not 0 <= height < size <= self._tip.history.count:
             raise Refused(
-                "chain.unknown_height", f"header {height} of {size}; {self._tip.history.count} are here"
+                "chain.unknown_height",
+                f"cannot prove header {height} against header {size}; this node has {self._tip.history.count} headers",
             )
         return merkle.history_proof(self._history_node, height, size)
 
@@ -376,7 +377,7 @@ class ChainStore:
         ) or header.chain_id != self.chain_id:
             raise InvariantBroken(f"block {header.height} does not continue the chain at {tip.height}")
         if (certificate.height, certificate.block_hash) != (header.height, block_hash):
-            raise InvariantBroken(f"the certificate given for block {header.height} is for another")
+            raise InvariantBroken(f"the certificate given for block {header.height} is for another block")
         if outcome.height != header.height or len(batches) != len(block.batches):
             raise InvariantBroken(
                 f"the outcome or the batches given for block {header.height} are not its own"
@@ -413,12 +414,12 @@ class ChainStore:
             or tip.history.count != tip.height + 1
             or not tip.history.well_formed()
         ):
-            raise InvariantBroken("the tip does not fit its block")
+            raise InvariantBroken("the chain tip does not match its block")
         if (
             root_hash_of(self._state.root_at(tip.height)) != tip.state_root
             or self._state.height != tip.height
         ):
-            raise InvariantBroken("the tip does not fit the state")
+            raise InvariantBroken("the chain tip does not match the stored state")
         return tip
 
 

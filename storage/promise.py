@@ -117,7 +117,7 @@ class PromiseStore:
         `store.locked`, and the codes of `runtime.disk_errors`.
         """
         if len(owner) != 32:
-            raise ValueError("an owner has 32 bytes")
+            raise ValueError("the vote log's owner ID must have 32 bytes")
         self.folder = folder
         self._owner = owner
         self._lock = threading.Lock()
@@ -143,7 +143,7 @@ class PromiseStore:
             slot = self._slot_of(name)
             raw = None if slot is None else self._read_proposal(slot, with_bytes=True)
             if raw is None:
-                raise self._corrupt(f"the votes name the proposal {name.hex()[:16]}, which is not whole")
+                raise self._corrupt(f"the vote log references the damaged proposal {name.hex()[:16]}")
             proposals[name] = raw[2]
         return SavedVotes(self._last.votes, proposals)
 
@@ -211,9 +211,7 @@ class PromiseStore:
                     view, offset = view[written:], offset + written
             os.fdatasync(descriptor)
         except OSError as error:
-            self._failure = disk_errors.failed(
-                self.folder, "a vote was written, which therefore never left", error
-            )
+            self._failure = disk_errors.failed(self.folder, "writing a vote, so it was not sent", error)
             raise self._failure from error
 
     def _sync_all(self) -> None:
@@ -252,7 +250,7 @@ class PromiseStore:
                 continue
             both = copies[slot] + copies[slot + RING_SLOTS]
             if expected > 0 or any(both):
-                raise self._corrupt(f"slot {slot} of the votes has no whole copy")
+                raise self._corrupt(f"slot {slot} of the vote log has no intact copy")
         return last
 
     def _require_known(self, copies: Sequence[bytes]) -> None:

@@ -101,9 +101,9 @@ class ReleaseJournal:
             rows = {one.key: self._store.get(_key(one.key)) for one in notes}
             fresh = sum(1 for raw in rows.values() if raw is None)
             if self._count + fresh > ROWS_MAX:
-                raise Refused("custodian.untold", f"{self._count} releases wait")
+                raise Refused("custodian.untold", f"the release journal is full ({self._count} rows)")
             if len(rows) != len(notes):
-                raise ValueError("a verdict is noted once in a call")
+                raise ValueError("the same verdict appears twice in one call")
             changed = {one.key: _merged(rows[one.key], one) for one in notes}
             self._store.write([(_key(key), codec.encode(row)) for key, row in changed.items()], sync=True)
             self._count += fresh

@@ -149,7 +149,7 @@ class Staging:
                 return MissingBlock(height, expected)
             height, expected = low - 1, self.block(low).header.parent
         if expected != self._genesis.hash:
-            raise Refused("snapshot.wrong_chain", "its blocks lead to another genesis")
+            raise Refused("snapshot.wrong_chain", "the snapshot's blocks start from a different genesis")
         return None
 
     def put_run(self, blocks: Sequence[Block]) -> None:
@@ -219,19 +219,19 @@ class Staging:
         Raises Refused `snapshot.invalid` if any part is missing.
         """
         if self.wanted_block(certified) is not None or next(self.wanted_leaves(certified), None) is not None:
-            raise Refused("snapshot.invalid", "it is not complete")
+            raise Refused("snapshot.invalid", "the snapshot is incomplete")
         height, header = certified.height, certified.header
         own = self.block(height)
         writes: list[Write] = []
         root = self._root(writes)
         if (EMPTY_STATE_ROOT if root is None else root.hash) != header.state_root:
-            raise Refused("snapshot.invalid", "its parts do not have the certified state root")
+            raise Refused("snapshot.invalid", "the snapshot's parts do not match the certified state root")
         update = TrieUpdate(None, EMPTY_STATE_ROOT, {}, {}, {})
         genesis, _ = height_writes(self._genesis, [], self._outcome, update, MountainRange())
         writes = [row for row in genesis if row[0] != schema.TIP] + writes
         history = self._history(height)
         if history.root() != header.history_root:
-            raise Refused("snapshot.invalid", "its blocks do not have the certified history root")
+            raise Refused("snapshot.invalid", "the snapshot's blocks do not match the certified history root")
         tip = Tip(
             height=height,
             block_hash=own.hash,

@@ -317,5 +317,5 @@ def _value_in(row: bytes | None, key: bytes) -> bytes | None:
     if row is None:
         return None
     if row[1 : 1 + row[0]] != key:
-        raise InvariantBroken("a state row holds another key than the one it is stored by")
+        raise InvariantBroken("a state row is stored under the hash of a different key")
     return row[1 + row[0] :]

@@ -45,7 +45,7 @@ async def declaration(asker: FhirRequester, patient: bytes, parameters: Mapping[
     given = _given(parameters)
     reason = next((one for one in REASONS if one == given.get("reason")), None)
     if reason is None:
-        raise Refused("gateway.bad_request", f"reason: one of {', '.join(REASONS)}")
+        raise Refused("gateway.bad_request", f"reason must be one of {', '.join(REASONS)}")
     second = identity_in(str(given.get("second")))
     session = asker.session
     if second is None or second == session.identity:

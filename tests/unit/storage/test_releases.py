@@ -107,7 +107,7 @@ def test_a_place_beyond_the_last_is_a_mistake() -> None:
     for bad in (-1, releases.PLACES_MAX):
         with pytest.raises(ValueError, match="record position"):
             journal.note([noted(A, bad)])
-    with pytest.raises(ValueError, match="once"):
+    with pytest.raises(ValueError, match="twice"):
         journal.note([noted(A, 0), noted(A, 1)])
     journal.note([noted(A, releases.PLACES_MAX - 1)])
     assert journal.untold(1) == [PendingRelease(A, 3, 1, 5)]

@@ -270,7 +270,7 @@ async def desk(
     async with AsyncExitStack() as stack:
         taker, address = at or await stack.enter_async_context(hook())
         one = Desk(folder, rpc, ledger, taker, address)
-        monkeypatch.setattr(wiring, "Ledger", lambda _: ledger)
+        monkeypatch.setattr(wiring, "LedgerAccessPredictor", lambda _: ledger)
         monkeypatch.setattr(sender, "BACKOFF", sender.BACKOFF._replace(first_s=0.01))
 
         def parts(askers: FakeAskers, charts: Any) -> Any:

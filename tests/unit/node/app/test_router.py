@@ -115,7 +115,7 @@ async def test_what_takes_one_signature_is_checked_without_a_thread(
         trips.append(work)
         return work(*args)
 
-    monkeypatch.setattr(routers, "checked", in_thread)
+    monkeypatch.setattr(routers, "in_verification_thread", in_thread)
     monkeypatch.setattr(routers, "INLINE_PROPOSAL_BATCHES", 1)
     one, two = one_batch(routed), one_batch(routed)
     for batches, expected in (([one], 0), ([one, two], 1)):
