@@ -178,12 +178,12 @@ class ChainStore:
         return self._tip
 
     def block(self, height: int) -> Block:
-        """Return the block at a height. Raises Refused `chain.unknown_height`."""
+        """Return the block at a height. Raises Refused `chain.unknown_height` if it is outside the chain."""
         raw = self._at(schema.BLOCK, height)
         return _stored(raw, Block, BLOCK_BYTES_MAX)
 
     def header(self, height: int) -> Header:
-        """Return the header at a height. Raises Refused `chain.unknown_height`."""
+        """Return the header at a height. Raises Refused `chain.unknown_height` if it is outside the chain."""
         return self.block(height).header
 
     def certificate(self, height: int) -> CommitCertificate | None:
@@ -340,6 +340,11 @@ class ChainStore:
     # --- internals ----------------------------------------------------------------------------------------------------
 
     def _at(self, kind: bytes, height: int) -> bytes:
+        """Return the row that is stored for a height under the key prefix `kind`, such as the block.
+
+        Raises Refused if the height is pruned or outside the chain, and InvariantBroken if the row should exist
+        but is missing.
+        """
         raw = self._store.get(schema.at_height(kind, height)) if height >= 0 else None
         if raw is None:
             if 0 < height < self._lowest and kind != schema.BLOCK:

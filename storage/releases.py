@@ -29,7 +29,7 @@ _ROW_BYTES_MAX: Final = _PLACES_BYTES_MAX + 64
 
 @dataclass(frozen=True, slots=True, order=True)
 class ReleaseKey:
-    """The id of an access verdict: its transaction id, the operation's index, and its index within that decision."""
+    """Identifies an access verdict by transaction id, operation index, and verdict index within the operation."""
 
     transaction: bytes
     operation: int

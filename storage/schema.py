@@ -198,10 +198,11 @@ def state_of(row: bytes) -> tuple[bytes, bytes]:
 
 
 def check_format(store: KeyValueReader, known: int, key: bytes = FORMAT) -> None:
-    """Check that the store's format version is `known`.
+    """Check that the store's format version equals `known`, the version that this program supports.
 
-    Raises Refused `store.newer_format`, `store.older_format`, or `store.corrupt` if the version is missing or
-    malformed.
+    Raises:
+        Refused: `store.newer_format` if the version is higher, `store.older_format` if it is lower or a migration
+            was interrupted, or `store.corrupt` if it is missing or malformed.
     """
     raw = store.get(key)
     if raw is None or len(raw) != 4:

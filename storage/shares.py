@@ -58,7 +58,7 @@ class ShareVault:
             yield key[1 : 1 + COMPARTMENT_BYTES], int.from_bytes(key[1 + COMPARTMENT_BYTES :], "big")
 
     def erase(self, compartment: bytes, epoch: int) -> bool:
-        """Durably delete a share, and return whether it existed."""
+        """Durably delete a key share, and return whether it existed. Its bytes may stay on disk until `scrub`."""
         key = schema.share_key(compartment, epoch)
         with self._lock:
             known = self._store.get(key) is not None

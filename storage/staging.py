@@ -71,7 +71,7 @@ class Staging:
 
     @property
     def progress(self) -> Progress:
-        """The amount fetched so far."""
+        """The numbers of state parts, state keys and blocks that the snapshot sync has downloaded so far."""
         return Progress(self._parts, self._keys, sum(high - low + 1 for low, high in self._runs))
 
     # ---- the state

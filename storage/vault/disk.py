@@ -217,7 +217,10 @@ class Vault:
     # ---- streams
 
     def adopt(self, digest: bytes, stream: bytes, size: int) -> None:
-        """Commit a verified stream as an envelope, replacing any earlier copy."""
+        """Commit the verified chunks of an upload as an envelope, replacing any earlier copy.
+
+        Raises Refused `vault.deleted` if the envelope has been erased.
+        """
         with self._lock:
             if self.erased(digest):
                 raise Refused("vault.deleted")

@@ -27,9 +27,9 @@ class ObjectLocks:
 
     @contextmanager
     def putting(self, digests: Iterable[bytes]) -> Iterator[None]:
-        """Mark objects as being uploaded, by any number of callers.
+        """Take a shared lock on objects while the caller uploads them.
 
-        Waits for deletions; raises Refused `vault.unavailable` on timeout.
+        The call waits for any deletion of these objects, and raises Refused `vault.unavailable` on timeout.
         """
         digests = set(digests)
         with self._changed:

@@ -73,7 +73,7 @@ class EnvelopeStore(Protocol):
         ...
 
     def receive(self, digest: bytes) -> Incoming:
-        """Receive an envelope of any length in chunks. Raises Refused `vault.deleted`."""
+        """Start receiving an envelope of any length in chunks. Raises Refused `vault.deleted` if it was erased."""
         ...
 
     def resume(self, digest: bytes) -> Incoming:

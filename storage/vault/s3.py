@@ -218,7 +218,7 @@ class S3Vault:
     def announce(self, rows: Collection[bytes]) -> None:
         """Record pending uploads, so that leftovers from a crash or failure are found.
 
-        Raises Refused `vault.deleted`.
+        Raises Refused `vault.deleted` if any of the envelopes has been erased.
         """
         with self._lock:
             if any(self.erased(row[:DIGEST_BYTES]) for row in rows):
@@ -282,9 +282,9 @@ class S3Vault:
             raise Refused(code, f"the object {digest.hex()[:16]} is missing or incomplete")
 
     def require_whole(self, digest: bytes, size: int) -> None:
-        """Read back an object whose upload the bucket no longer knows, to check that it completed.
+        """Read an object back to check that it is complete. Use this if the bucket has forgotten its upload id.
 
-        Raises Refused `vault.unavailable` if its parts were lost.
+        Raises Refused `vault.unavailable` if the object is missing or damaged, or the bucket is unavailable.
         """
         try:
             for _ in self._pieces(digest, size, None):
