@@ -119,8 +119,7 @@ def _end(folder: Path, teller: Teller, patient: Wallet, interruption: Interrupti
         )
         teller.command(
             "\n".join(typed(one) for one in doctor.keys(folder)),
-            f"For emergency access with {doctor.COLLEAGUE}, use these wallets (passphrase "
-            f"`{doctor.PASSPHRASE}`):",
+            f"Wallets for emergency access with {doctor.COLLEAGUE} (passphrase `{doctor.PASSPHRASE}`):",
         )
     else:
         teller.say(f"{GIVEN}'s patient portal is not built yet: run `scripts/portal` to build it.")

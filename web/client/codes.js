@@ -30,8 +30,8 @@ export function readCode(text, code) {
   if (text.length > TEXT_CHARS_MAX) throw bad(`${text.length} characters`);
   const letters = text.trim().split(/[#/=:]/).at(-1).replace(/[\s\-\u2010-\u2015\u2212._]+/g, "").toUpperCase().replace(/[OIL]/g, (one) => FORGIVEN[one]);
   const strange = [...letters].find((one) => !LETTERS.includes(one));
-  if (strange) throw bad(`no code has the character ${strange}`);
-  if (letters.length !== CODE_CHARS) throw bad(`a code has ${CODE_CHARS} letters and digits; here are ${letters.length}`);
+  if (strange) throw bad(`a code cannot contain the character ${strange}`);
+  if (letters.length !== CODE_CHARS) throw bad(`a code has ${CODE_CHARS} letters and digits; this one has ${letters.length}`);
   const digits = [...letters].map((one) => LETTERS.indexOf(one));
   const wrong = wrongPlace(digits);
   if (wrong !== null) {

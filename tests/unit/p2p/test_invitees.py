@@ -64,5 +64,5 @@ async def test_a_visitor_is_no_member(net: Any) -> None:
 
 async def test_there_is_a_limit(net: Any) -> None:
     host = await net.node(1)
-    with pytest.raises(ValueError, match="limit"):
+    with pytest.raises(ValueError, match="at most 64"):
         host.mesh.expect([bytes([number]) * 32 for number in range(VISITORS_MAX + 1)], echo)

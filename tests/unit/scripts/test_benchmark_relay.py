@@ -78,7 +78,7 @@ async def test_nodes_dial_through_the_relay_which_carries_as_late_as_it_is_told(
 async def test_who_asks_a_relay_that_does_not_run_is_told(cluster: Any) -> None:
     relay = Relay()
     relay.close()  # before it was started: nothing to end
-    with pytest.raises(RuntimeError, match="does not run"):
+    with pytest.raises(RuntimeError, match="is not running"):
         relay.set_delay(1.0)
     await asyncio.to_thread(relay.prepare, cluster)
     process_of(relay).kill()

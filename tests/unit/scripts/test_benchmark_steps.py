@@ -57,7 +57,7 @@ def test_every_thread_of_an_observer_gives_way() -> None:
         assert {os.getpriority(os.PRIO_PROCESS, one.id) for one in threads} == {observers.LOWEST_PRIORITY}
         child.communicate(b"\n")
     own = os.getpriority(os.PRIO_PROCESS, threading.get_native_id())
-    with pytest.raises(RuntimeError, match="does not run"):
+    with pytest.raises(RuntimeError, match="is not running"):
         observers._give_way(None)
     assert os.getpriority(os.PRIO_PROCESS, threading.get_native_id()) == own
 

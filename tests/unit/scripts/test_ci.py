@@ -18,6 +18,7 @@ STEPS = [
     "scripts/setup",
     "scripts/compiled",
     "scripts/check",
+    "scripts/site",
     "scripts/demo --json",
     "../shared/released/check",
     "scripts/test --strict-skips",

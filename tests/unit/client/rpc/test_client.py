@@ -302,7 +302,7 @@ async def test_a_silent_server_times_out() -> None:
             replies(b'{"id":1,"error":{"code":-32000,"message":"m","data":{"code":"later.version"}}}'),
             r"later.version: m \(-32000\)",
         ),
-        (replies(b" " * 3_000), "more than 2000 bytes"),
+        (replies(b" " * 3_000), "exceeds 2000 bytes"),
     ],
 )
 async def test_what_is_no_answer_of_a_node_is_a_remote_error(

@@ -226,7 +226,7 @@ async def test_a_card_ends_and_is_made_by_the_patient_alone(three: Founders) -> 
     await three.ward.pass_time(180_000)
     shown = await patients.read_card(south, card)
     assert not shown.verified
-    assert "ended 2 minutes ago" in shown.why
+    assert "expired 2 minutes ago" in shown.why
     elsewhere = cards.make_card(three.ward.petra, petra.identity, bytes(32), south.clock_ms)
     assert await code_of(patients.read_card(south, elsewhere)) == "genesis.wrong_network"
     with pytest.raises(Refused):
