@@ -109,6 +109,7 @@ class SourceClient:
         within_s: float = FILE_S_MAX,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """GET a URL like `read`, but stream the body. The caller must retry if the stream breaks."""
+        server_errors = 0
         async for attempt in BACKOFF.schedule():
             try:
                 answer = await self._once(
@@ -118,7 +119,8 @@ class SourceClient:
             except Refused as refusal:
                 if refusal.code not in _PASSING or attempt.number == self._tries_max:
                     raise
-                if isinstance(refusal, InternalServerError) and attempt.number == FAILS_MAX:
+                server_errors += isinstance(refusal, InternalServerError)
+                if server_errors == FAILS_MAX:
                     raise Refused("following.bad_answer", refusal.detail) from None
                 if isinstance(refusal, ServerBusy):
                     attempt.delay_s = max(refusal.after_s, attempt.delay_s)

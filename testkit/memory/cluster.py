@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Self
@@ -10,6 +11,8 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.config.simulated_clock import reach
 from consilium.testkit.memory.network import EVERY_ROLE, empty_network
+
+CLOCK_TIMEOUT_S = 30.0
 
 
 class MemoryCluster:
@@ -52,4 +55,5 @@ class MemoryCluster:
 
     async def _forward(self, ms: int) -> None:
         self._care.node.clock.wall_ms += max(0, ms)
-        await reach([self.session(index) for index in range(3)], self._care.node.clock.now_ms())
+        async with asyncio.timeout(CLOCK_TIMEOUT_S):
+            await reach([self.session(index) for index in range(3)], self._care.node.clock.now_ms())
