@@ -10,9 +10,8 @@ from typing import Self
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.config.simulated_clock import reach
+from consilium.testkit.cluster.folder import CLOCK_TIMEOUT_S
 from consilium.testkit.memory.network import EVERY_ROLE, empty_network
-
-CLOCK_TIMEOUT_S = 30.0
 
 
 class MemoryCluster:
