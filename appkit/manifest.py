@@ -16,15 +16,18 @@ NAME_RULE: Final = "use a lowercase letter, followed by at most 31 lowercase let
 
 @dataclass(frozen=True, slots=True)
 class Store:
-    """A file or folder in which an application stores an institution's data off the chain.
+    """A store in which an application keeps an institution's data off the chain.
 
     Attributes:
-        path: The default location, relative to the node's folder.
-        description: What the store contains, for the operator who must back it up.
+        path: The name under which commands find the store, relative to the node's folder.
+        description: What the store contains, for the operator.
+        schema: The module whose `SCHEMA` declares the store's tables in the institution's database. Without it, the
+            store is a file or folder at `path`, which is neither encrypted nor erased automatically.
     """
 
     path: str
     description: str
+    schema: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,7 +43,7 @@ class Application:
         client: The module that `consilium.sdk.<name>` returns.
         commands: The module whose `app` holds the commands of `consilium <name>`.
         errors: The module whose `REFUSALS` lists the errors that the client raises in addition to the contract's.
-        stores: The files and folders that the application writes in a node's folder.
+        stores: The application's off-chain data.
         hooks: The module with the functions that other applications may call (`appkit.hooks`).
         staff_actions: The module whose `ACTS` holds the actions that staff perform in the portal.
         portal: The folder with the application's portal pages.
@@ -68,5 +71,11 @@ class Application:
     @property
     def modules(self) -> tuple[str, ...]:
         """The names of all modules that the manifest declares."""
-        optional = (self.errors, self.hooks, self.staff_actions, self.demo)
+        optional = (
+            self.errors,
+            self.hooks,
+            self.staff_actions,
+            self.demo,
+            *(store.schema for store in self.stores),
+        )
         return (*self.contracts, self.client, self.commands, *filter(None, optional))

@@ -18,6 +18,7 @@ if TYPE_CHECKING:  # A caller that only needs names does not wait for the contra
     from consilium.appkit.staff_actions import StaffActionsByApplication
     from consilium.contracts.kernel.operation import Contract, Refusal
     from consilium.contracts.registry import Registry, Rulebook
+    from consilium.database import StoreSchema
 
 
 @cache
@@ -34,6 +35,18 @@ def names() -> tuple[str, ...]:
 def summary(name: str) -> str:
     """Return the sentence that describes an application."""
     return installed()[name].manifest.summary
+
+
+def schemas() -> list[StoreSchema]:
+    """Return every store of the institution's database: the built-in ones, and those of installed applications."""
+    from consilium.database.registry import built_in_schemas
+
+    found = built_in_schemas()
+    for plugin in installed().values():
+        found += [
+            plugin.attribute(store.schema, "SCHEMA") for store in plugin.manifest.stores if store.schema
+        ]
+    return found
 
 
 @cache

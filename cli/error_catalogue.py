@@ -9,6 +9,7 @@ from typing import Final
 from consilium.appkit import errors as appkit_errors, plugins
 from consilium.cli import errors as cli_errors
 from consilium.config import errors as config_errors
+from consilium.database import errors as database_errors
 from consilium.formats import errors as formats_errors
 from consilium.gateway import errors as gateway_errors
 from consilium.ingest import errors as ingest_errors
@@ -20,6 +21,7 @@ MODULES: Final = (
     catalogue,
     formats_errors,
     config_errors,
+    database_errors,
     appkit_errors,
     ingest_errors,
     gateway_errors,

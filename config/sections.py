@@ -253,6 +253,22 @@ class SyncSection(Section, frozen=True):
     ] = ""
 
 
+class DatabaseSection(Section, frozen=True):
+    """The database that holds the institution's off-chain state."""
+
+    url: Annotated[
+        str,
+        Meta(
+            max_length=1_024,
+            description="A PostgreSQL database, as postgresql://USER@HOST/NAME. Empty: SQLite in the folder "
+            "`database`.",
+        ),
+    ] = ""
+    password_file: Annotated[
+        str, Meta(max_length=1_024, description="The file with the database user's password; mode 0600.")
+    ] = ""
+
+
 class S3Section(Section, frozen=True):
     """An S3-compatible bucket that stores encrypted records instead of the local disk. Disable its versioning."""
 
@@ -668,6 +684,7 @@ class Config(Section, frozen=True):
     consensus: ConsensusSection
     storage: StorageSection
     sync: SyncSection
+    database: DatabaseSection
     s3: S3Section
     mempool: MempoolSection
     custodian: CustodianSection
@@ -718,6 +735,7 @@ SECTIONS: Final[dict[str, type[Section]]] = {
     "consensus": ConsensusSection,
     "storage": StorageSection,
     "sync": SyncSection,
+    "database": DatabaseSection,
     "s3": S3Section,
     "mempool": MempoolSection,
     "custodian": CustodianSection,

@@ -15,6 +15,7 @@ from scripts.tables.markdown import code, prose, table
 API_MODULES: Final = (
     "consilium.appkit",
     "consilium.client",
+    "consilium.database",
     "consilium.formats",
     "consilium.contracts.api",
     "consilium.ledger.api",

@@ -27,6 +27,7 @@ FLOORS = (
     "formats",
     "client",
     "config",
+    "database",
     "appkit",
     "ingest",
     "applications",

@@ -34,6 +34,7 @@ def test_floors_are_in_the_order_of_the_house() -> None:
         "node",
         "gateway | applications",
         "ingest | appkit",
+        "database",
         "config",
         "client",
         "contracts | formats",

@@ -1,0 +1,31 @@
+"""The institution's database, which holds all of its off-chain state in SQLite or PostgreSQL.
+
+Each name is imported on first use, so that a command that needs no database does not import SQLAlchemy.
+docs/internals/database.md explains how to write a store.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from consilium.database import errors  # noqa: F401 (declares the package's error codes)
+from consilium.runtime.lazy_exports import lazy_exports
+
+if TYPE_CHECKING:
+    from consilium.database.connection import Database
+    from consilium.database.keys import PatientRef
+    from consilium.database.legacy import read_sqlite
+    from consilium.database.opening import open_at, open_database
+    from consilium.database.schema import StoreSchema, patient_column
+    from consilium.database.transaction import DatabaseTransaction
+
+__all__: Final = [
+    "Database",
+    "DatabaseTransaction",
+    "PatientRef",
+    "StoreSchema",
+    "open_at",
+    "open_database",
+    "patient_column",
+    "read_sqlite",
+]
+
+__getattr__ = lazy_exports(__name__)

@@ -1,0 +1,148 @@
+"""An institution's open database."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, ParamSpec, Self, TypeVar
+
+from consilium.client.wallet import Wallet
+from consilium.config.loader import Config
+from consilium.database import legacy, versions
+from consilium.database.backends import Backend
+from consilium.database.keys import KeyStore, PatientRef
+from consilium.database.schema import PATIENT, StoreSchema
+from consilium.database.transaction import DatabaseTransaction
+from consilium.runtime.threads import Bulkhead
+
+CALL_TIMEOUT_S: Final = 30.0
+DATA_SCRUB_TIMEOUT_S: Final = 0.1
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
+
+class Database:
+    """The database and key store of an institution, from `open_database` or `open_at`.
+
+    All methods are thread-safe, and all except `run`, `lookup` and `patient_ref` block. Those that block raise Refused
+    `database.*` if the engine fails.
+
+    Attributes:
+        folder: The folder of the process that opened the database.
+        config: The configuration in that folder, or None for a database outside a node's folder.
+        wallet: The wallet that opened the database, or None if a key file did.
+    """
+
+    def __init__(
+        self, backend: Backend, keys: KeyStore, folder: Path, config: Config | None, wallet: Wallet | None
+    ) -> None:
+        self.backend = backend
+        self.keys = keys
+        self.folder = folder
+        self.config = config
+        self.wallet = wallet
+        self._prepared: set[str] = set()
+        self._thread = threading.local()
+        self._calls = Bulkhead("database", "database.locked", timeout_s=CALL_TIMEOUT_S)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close all connections."""
+        self.backend.close()
+        self.keys.backend.close()
+
+    def prepare(self, schema: StoreSchema, legacy_paths: Iterable[Path] | None = None) -> None:
+        """Create or upgrade a store's tables, and import an earlier release's files. Call it before using the store.
+
+        Args:
+            schema: The store.
+            legacy_paths: Where those files may be. By default, the store's legacy module finds them.
+        """
+        if schema.name in self._prepared and legacy_paths is None:
+            return
+        if self._current is not None:
+            raise RuntimeError(f"prepare the store {schema.name} before a transaction begins")
+        versions.upgrade(self, schema)
+        legacy.import_files(self, schema, legacy_paths)
+        self._prepared.add(schema.name)
+
+    @contextmanager
+    def read(self) -> Iterator[DatabaseTransaction]:
+        """Yield a read-only snapshot. Inside this thread's write transaction, yield that transaction."""
+        if (current := self._current) is not None:
+            yield current
+            return
+        with self.backend.transaction(write=False) as connection:
+            yield DatabaseTransaction(self, connection, is_write=False)
+
+    @contextmanager
+    def write(self) -> Iterator[DatabaseTransaction]:
+        """Yield the database's only write transaction, which is durable when the block ends without an exception.
+
+        Inside this thread's write transaction, the block is a savepoint of that transaction.
+        """
+        if (current := self._current) is not None:
+            with current.savepoint():
+                yield current
+            return
+        with self.backend.transaction(write=True) as connection:
+            self._thread.transaction = transaction = DatabaseTransaction(self, connection, is_write=True)
+            try:
+                yield transaction
+            finally:
+                self._thread.transaction = None
+
+    async def run(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        """Run a blocking function in the database's threads.
+
+        Raises Refused `database.locked` after CALL_TIMEOUT_S, although the function may still finish.
+        """
+        return await self._calls.run(work, *args, **kwargs)
+
+    def lookup(self, purpose: str, *parts: bytes | str | int) -> bytes:
+        """Return the 16-byte keyed hash that stands for a personal value in a lookup column."""
+        return self.keys.lookup(purpose, *parts)
+
+    def patient_ref(self, patient: bytes) -> PatientRef:
+        """Return the value of the patient column for a patient's id on the ledger."""
+        return PatientRef(self.lookup(PATIENT, patient))
+
+    def erase(self, patient: bytes, schemas: Iterable[StoreSchema]) -> int:
+        """Delete a patient's rows in the stores, and destroy their key. Return the number of rows. It is idempotent.
+
+        Pass all stores (`appkit.plugins.schemas`), because any remaining row of the patient becomes unreadable.
+        """
+        stores, ref = list(schemas), self.patient_ref(patient)
+        for schema in stores:
+            self.prepare(schema)
+        with self.write() as transaction:
+            deleted = _delete_rows(transaction, patient, stores)
+        # The rows are gone before the key is, so a crash leaves no unreadable row. The lock keeps out new ones.
+        with self.write() as transaction:
+            deleted += _delete_rows(transaction, patient, stores)
+            self.keys.destroy(ref)
+        self.backend.scrub(DATA_SCRUB_TIMEOUT_S)
+        return deleted
+
+    @property
+    def _current(self) -> DatabaseTransaction | None:
+        return getattr(self._thread, "transaction", None)
+
+
+def _delete_rows(transaction: DatabaseTransaction, patient: bytes, schemas: list[StoreSchema]) -> int:
+    ref = transaction.database.patient_ref(patient)
+    for schema in schemas:
+        for hook in schema.erasure_hooks:
+            hook(transaction, patient)
+    tables = [table for schema in schemas for table in schema.tables if PATIENT in table.c]
+    return sum(
+        transaction.execute(table.delete().where(table.c[PATIENT] == ref)).rowcount for table in tables
+    )

@@ -1,0 +1,57 @@
+"""The error codes of the institution's database."""
+
+from typing import Final
+
+from consilium.ledger.catalogue import CatalogueEntry, declare_areas
+
+AREAS: Final = {
+    "The institution's database": {
+        "database.unreachable": CatalogueEntry(
+            "The database server did not answer or refused the login, or the database file cannot be opened.",
+            "Check that the server runs, the settings in [database], and the permissions of the `database` "
+            "folder. Then retry.",
+        ),
+        "database.locked": CatalogueEntry(
+            "Another process has held the database's write lock for too long, or too many requests are waiting.",
+            "Retry. If the error persists, end the process or the database session that holds the lock.",
+        ),
+        "database.full": CatalogueEntry(
+            "The database's disk is full, so the write was not stored.",
+            "Free some space on that disk, and retry.",
+        ),
+        "database.damaged": CatalogueEntry(
+            "A database file or an encrypted value is corrupt.",
+            "Run `consilium database check`, and restore the institution from its backup.",
+        ),
+        "database.missing": CatalogueEntry(
+            "The institution's database, its key store or one of its tables should exist and does not.",
+            "Mount the disk or correct [database] url. To change the server, use `consilium database copy`. "
+            "If the data is lost, restore it from the backup.",
+        ),
+        "database.foreign": CatalogueEntry(
+            "The database belongs to another institution, or it has been replaced by a copy.",
+            "Set [database] url to this institution's current database, and check its wallet.",
+        ),
+        "database.newer_version": CatalogueEntry(
+            "A newer version of Consilium has upgraded the database.",
+            "Install the version that the message names, or a later one.",
+        ),
+        "database.erased": CatalogueEntry(
+            "The data belongs to a patient whose key has been destroyed by an erasure.",
+            "Do not retry, because the data cannot be recovered.",
+        ),
+        "database.not_migrated": CatalogueEntry(
+            "A file of an earlier release could not be moved into the database. The file is unchanged.",
+            "Stop all processes of the earlier release, repair or restore the file that the message names, and "
+            "run `consilium node migrate`.",
+        ),
+        "database.not_empty": CatalogueEntry(
+            "The destination already holds an institution's data.",
+            "Name an empty database.",
+        ),
+    },
+}
+declare_areas(AREAS)
+
+TRANSIENT: Final = frozenset(("database.unreachable", "database.locked", "database.full"))
+"""The codes after which the same request may succeed later. HTTP servers answer them with 503."""

@@ -1,0 +1,140 @@
+"""Move an earlier release's files into the database, and destroy them.
+
+A store's legacy module defines two functions:
+
+- `paths(config) -> Iterable[Path]` names the files or folders that may exist. Each is destroyed after its import.
+- `load(transaction, path) -> None` imports one of them completely, or raises an exception.
+
+The transaction that imports a path also marks it as imported. After a crash, a marked path is only destroyed and an
+unmarked one is imported, so every file is imported exactly once.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from importlib import import_module
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from consilium.database.schema import IMPORTED_FILES, StoreSchema
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.runtime.files import exclusive_folder_lock, sync_folder
+
+if TYPE_CHECKING:
+    from consilium.database.connection import Database
+    from consilium.database.transaction import DatabaseTransaction
+
+PATHS_PER_TRANSACTION: Final = 256
+OVERWRITE_CHUNK_BYTES: Final = 1024 * 1024
+_SQLITE_COMPANIONS: Final = ("-wal", "-shm", "-journal")
+
+
+@contextmanager
+def read_sqlite(path: Path, version_max: int = 0) -> Iterator[sqlite3.Connection]:
+    """Yield a connection to an earlier release's SQLite file, whose rows can be indexed by column name.
+
+    Raises:
+        Refused: `codec.newer_version` if the file's `user_version` is above `version_max`.
+        sqlite3.Error: If the file is corrupt, or another process has it open.
+    """
+    with closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True, timeout=0)) as connection:
+        connection.execute("PRAGMA locking_mode = EXCLUSIVE")
+        connection.execute("BEGIN EXCLUSIVE")
+        codec.require_known(str(path), connection.execute("PRAGMA user_version").fetchone()[0], version_max)
+        connection.row_factory = sqlite3.Row
+        yield connection
+
+
+def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] | None) -> None:
+    """Import and destroy those of a store's files that exist. Raises Refused `database.not_migrated`."""
+    if schema.legacy is None or (paths is None and database.config is None):
+        return
+    _unmark_destroyed(database)
+    module = import_module(schema.legacy)
+    present = (path for path in (module.paths(database.config) if paths is None else paths) if path.exists())
+    while batch := list(islice(present, PATHS_PER_TRANSACTION)):
+        with exclusive_folder_lock(database.folder):
+            batch = [path for path in batch if path.exists()]  # Another process may have been faster.
+            with database.write() as transaction:
+                for path in batch:
+                    if _mark(transaction, path):
+                        with _naming(path):
+                            module.load(transaction, path)
+            for path in batch:
+                destroy(path)
+            for folder in {path.parent for path in batch if path.parent.exists()}:
+                sync_folder(folder)
+        _unmark_destroyed(database)
+
+
+def destroy(path: Path) -> None:
+    """Overwrite and delete a file with SQLite's companion files, or a folder with all its contents.
+
+    A file that has another hard link is only deleted, because the link may be an operator's backup.
+    """
+    if path.is_symlink():
+        destroy(path.resolve())
+        path.unlink()
+    elif path.is_dir():
+        for entry in list(path.iterdir()):
+            if entry.is_symlink():
+                entry.unlink()
+            else:
+                destroy(entry)
+        if not path.is_mount():
+            path.rmdir()
+    else:
+        # The file itself goes last, because its presence makes the next start finish the work.
+        for file in (*(path.with_name(path.name + ending) for ending in _SQLITE_COMPANIONS), path):
+            if file.is_file():
+                _overwrite(file)
+                file.unlink()
+
+
+def _overwrite(file: Path) -> None:
+    status = file.stat()
+    if status.st_nlink > 1:
+        return
+    file.chmod(0o600)
+    with file.open("r+b") as opened:
+        for start in range(0, status.st_size, OVERWRITE_CHUNK_BYTES):
+            opened.write(bytes(min(OVERWRITE_CHUNK_BYTES, status.st_size - start)))
+        opened.flush()
+        os.fsync(opened.fileno())
+
+
+def _mark(transaction: DatabaseTransaction, path: Path) -> bool:
+    """Mark a path as imported. Return False if it was marked before."""
+    name = os.fsencode(os.path.relpath(path, transaction.database.folder))
+    row = {
+        "mark": transaction.database.lookup("imported file", name),
+        "path": transaction.encrypt(None, name),
+    }
+    return bool(transaction.insert_new(IMPORTED_FILES, row))
+
+
+def _unmark_destroyed(database: Database) -> None:
+    """Remove the marks of destroyed paths, so that a new file at such a path is imported."""
+    with database.read() as transaction:
+        rows = transaction.execute(IMPORTED_FILES.select()).all()
+        paths = {row.mark: database.folder / os.fsdecode(transaction.decrypt(row.path)) for row in rows}
+    if gone := [mark for mark, path in paths.items() if not path.exists()]:
+        with database.write() as transaction:
+            transaction.execute(IMPORTED_FILES.delete().where(IMPORTED_FILES.c.mark.in_(gone)))
+
+
+@contextmanager
+def _naming(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, sqlite3.Error, ValueError, KeyError) as error:
+        raise Refused("database.not_migrated", f"{path}: {error}") from error
+    except Refused as refusal:
+        if refusal.code.startswith("database.") or refusal.code == "codec.newer_version":
+            raise
+        raise Refused("database.not_migrated", f"{path}: {refusal}") from refusal

@@ -1,0 +1,27 @@
+"""The stores that every institution has. Applications declare theirs in their manifests.
+
+`appkit.plugins.schemas` returns both kinds. Migration, backup, restore, check and erasure iterate over that list.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from consilium.database.schema import StoreSchema
+
+BUILT_IN: Final[tuple[str, ...]] = (
+    # Ingestion
+    # The endpoint
+    # The node
+    # Backups
+)
+"""The modules that each define a built-in store's `SCHEMA`."""
+
+
+def built_in_schemas() -> list[StoreSchema]:
+    """Import and return the layer's own store and the built-in stores."""
+    from consilium.database.schema import CORE
+
+    return [CORE, *(import_module(name).SCHEMA for name in BUILT_IN)]

@@ -1,0 +1,131 @@
+"""An open database transaction: statements, serial numbers, and encryption under patients' keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.database.keys import Key, PatientRef, key_id_of
+from consilium.database.schema import COUNTERS
+from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:
+    from consilium.database.connection import Database
+
+CACHED_KEYS_MAX: Final = 4_096
+STREAM_PAGE_ROWS: Final = 500
+
+Values: TypeAlias = Mapping[str, Any] | Sequence[Mapping[str, Any]]
+_T = TypeVar("_T")
+
+
+class DatabaseTransaction:
+    """A transaction from `Database.read` or `Database.write`. Use it in one thread, and never await inside it."""
+
+    def __init__(self, database: Database, connection: sa.Connection, *, is_write: bool) -> None:
+        self.database = database
+        self.connection = connection
+        self.is_write = is_write
+        self._keys: dict[tuple[str, bytes], Key] = {}
+
+    def execute(self, statement: sa.Executable, values: Values | None = None) -> sa.CursorResult[Any]:
+        """Execute a SQLAlchemy Core statement, once for each mapping of a list."""
+        if statement.is_dml and not self.is_write:
+            raise RuntimeError("a read transaction cannot change the database")
+        return self.connection.execute(statement, values)
+
+    def insert(self, table: sa.Table, values: Values) -> None:
+        """Insert any number of rows. An existing primary key raises SQLAlchemy's IntegrityError."""
+        if values:
+            self.execute(table.insert(), values)
+
+    def insert_new(self, table: sa.Table, values: Values) -> int:
+        """Insert the rows that conflict with no existing row, and return their number."""
+        if not values:
+            return 0
+        statement = self.database.backend.insert(table).on_conflict_do_nothing()
+        return self.execute(statement.execution_options(preserve_rowcount=True), values).rowcount
+
+    def upsert(self, table: sa.Table, values: Values) -> None:
+        """Insert rows, or update the given columns of those whose primary key exists."""
+        if not values:
+            return
+        statement = self.database.backend.insert(table)
+        given = values if isinstance(values, Mapping) else values[0]
+        changed = {name: statement.excluded[name] for name in given if not table.c[name].primary_key}
+        if changed:
+            self.execute(
+                statement.on_conflict_do_update(index_elements=list(table.primary_key), set_=changed), values
+            )
+        else:
+            self.insert_new(table, values)
+
+    def pages(self, table: sa.Table, *conditions: sa.ColumnElement[bool]) -> Iterator[Sequence[sa.Row[Any]]]:
+        """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""
+        key = list(table.primary_key)
+        first = table.select().where(*conditions).order_by(*key).limit(STREAM_PAGE_ROWS)
+        rows = self.execute(first).all()
+        while rows:
+            yield rows
+            last = [sa.literal(rows[-1]._mapping[column], column.type) for column in key]
+            rows = self.execute(first.where(sa.tuple_(*key) > sa.tuple_(*last))).all()
+
+    def next_number(self, counter: str, count: int = 1) -> int:
+        """Reserve `count` consecutive numbers of a named counter, and return the first. Counters start at 1."""
+        statement = self.database.backend.insert(COUNTERS).values(name=counter, value=count)
+        self.execute(
+            statement.on_conflict_do_update(index_elements=["name"], set_={"value": COUNTERS.c.value + count})
+        )
+        last: int = self.execute(sa.select(COUNTERS.c.value).where(COUNTERS.c.name == counter)).scalar_one()
+        return last - count + 1
+
+    def encrypt(self, patient: PatientRef | None, plaintext: bytes) -> bytes:
+        """Encrypt bytes under a patient's key, which is created if necessary, or under the institution's for None."""
+        keys = self.database.keys
+        if patient is None:
+            return keys.institution_key.encrypt(plaintext)
+        key = self._keys.get(("patient", patient)) or self._cache("patient", patient, keys.require(patient))
+        return key.encrypt(plaintext)
+
+    def decrypt(self, ciphertext: bytes) -> bytes:
+        """Decrypt the result of `encrypt`. Raises Refused `database.erased` or `database.damaged`."""
+        key_id = key_id_of(ciphertext)
+        if (key := self._keys.get(("id", key_id))) is None:
+            if (key := self.database.keys.by_id(key_id)) is None:
+                raise Refused("database.erased")
+            self._cache("id", key_id, key)
+        return key.decrypt(ciphertext)
+
+    def pack(self, patient: PatientRef | None, value: object) -> bytes:
+        """Encode a value as MessagePack, and encrypt it as `encrypt` does."""
+        return self.encrypt(patient, msgspec.msgpack.encode(value))
+
+    def unpack(self, ciphertext: bytes, kind: type[_T]) -> _T:
+        """Decrypt and decode the result of `pack`. Raises Refused `database.erased` or `database.damaged`."""
+        try:
+            return msgspec.msgpack.decode(self.decrypt(ciphertext), type=kind)
+        except msgspec.DecodeError as error:
+            raise Refused("database.damaged", f"a stored value has the wrong type: {error}") from None
+
+    @contextmanager
+    def savepoint(self) -> Iterator[DatabaseTransaction]:
+        """Undo only the block's own changes if it raises an exception."""
+        self.connection.exec_driver_sql("SAVEPOINT nested")
+        try:
+            yield self
+        except BaseException:
+            with suppress(sa.exc.SQLAlchemyError):  # The engine may have ended the whole transaction.
+                self.connection.exec_driver_sql("ROLLBACK TO SAVEPOINT nested")
+                self.connection.exec_driver_sql("RELEASE SAVEPOINT nested")
+            raise
+        self.connection.exec_driver_sql("RELEASE SAVEPOINT nested")
+
+    def _cache(self, kind: str, name: bytes, key: Key) -> Key:
+        if len(self._keys) >= CACHED_KEYS_MAX:
+            self._keys.clear()
+        self._keys[kind, name] = key
+        return key

@@ -1,0 +1,62 @@
+"""Create a store's tables, or upgrade them with Alembic, in one transaction."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import sqlalchemy as sa
+
+from consilium import __version__
+from consilium.database.schema import STORES, StoreSchema
+from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:
+    from consilium.database.connection import Database
+    from consilium.database.transaction import DatabaseTransaction
+
+
+def upgrade(database: Database, schema: StoreSchema) -> None:
+    """Bring a store to this program's version.
+
+    Raises:
+        Refused: `database.newer_version`, or `database.missing` if an existing store lacks a table.
+    """
+    with database.read() as transaction:
+        if _stored_version(transaction, schema) == schema.version:
+            _require_tables(transaction, schema)
+            return
+    with database.write() as transaction:
+        stored = _stored_version(transaction, schema)
+        if stored is None:
+            schema.metadata.create_all(transaction.connection)
+        elif stored < schema.version:
+            from alembic.operations import Operations
+            from alembic.runtime.migration import MigrationContext
+
+            operations = Operations(MigrationContext.configure(transaction.connection))
+            for step in schema.migrations[stored - 1 :]:
+                step(operations, transaction)
+        _require_tables(transaction, schema)
+        transaction.upsert(
+            STORES, {"name": schema.name, "version": schema.version, "written_by": __version__}
+        )
+
+
+def _stored_version(transaction: DatabaseTransaction, schema: StoreSchema) -> int | None:
+    row = transaction.execute(STORES.select().where(STORES.c.name == schema.name)).first()
+    if row is not None and row.version > schema.version:
+        raise Refused(
+            "database.newer_version",
+            f"{transaction.database.backend.name}: Consilium {row.written_by} wrote version {row.version} of the "
+            f"store {schema.name}, and this program ({__version__}) reads versions up to {schema.version}",
+        )
+    return None if row is None else int(row.version)
+
+
+def _require_tables(transaction: DatabaseTransaction, schema: StoreSchema) -> None:
+    present = set(sa.inspect(transaction.connection).get_table_names())
+    if missing := [table.name for table in schema.tables if table.name not in present]:
+        raise Refused(
+            "database.missing",
+            f"{transaction.database.backend.name}: the store {schema.name} lacks {', '.join(missing)}",
+        )

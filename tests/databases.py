@@ -1,0 +1,149 @@
+"""Fixtures that run a test against SQLite (default tier) and a real PostgreSQL server (integration tier)."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import pwd
+import shutil
+import socket
+import subprocess
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+START_TIMEOUT_S = 60
+ENGINES = ["sqlite", pytest.param("postgresql", marks=pytest.mark.integration)]
+
+
+class PostgresqlServer:
+    """A private server on loopback. It runs as `nobody` if the tests run as root."""
+
+    def __init__(self, programs: Path, folder: Path) -> None:
+        self._programs, self.folder, self._numbers = programs, folder, itertools.count()
+        self._user = {}
+        if os.geteuid() == 0:
+            nobody = pwd.getpwnam("nobody")
+            os.chown(folder, nobody.pw_uid, nobody.pw_gid)
+            self._user = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
+        self._run(
+            "initdb", "--no-sync", "--auth=trust", "--username=consilium", "--encoding=UTF8", "--no-locale"
+        )
+        self.port = 0
+
+    def start(self) -> None:
+        """Start the server, on its earlier port if it ran before."""
+        if not self.port:
+            self.port = _port_outside_the_ephemeral_range()
+        options = (
+            f"-h 127.0.0.1 -p {self.port} -k '' -c fsync=off -c max_connections=300 -c shared_buffers=32MB"
+        )
+        self._run("pg_ctl", "start", "--wait", "--log", str(self.folder / "log"), "--options", options)
+
+    def stop(self) -> None:
+        """Stop the server as a crash would."""
+        if (self.folder / "data" / "postmaster.pid").exists():
+            self._run("pg_ctl", "stop", "--wait", "--mode=immediate")
+
+    def new_database(self) -> str:
+        """Create an empty database and return its URL."""
+        name = f"institution_{next(self._numbers)}"
+        self.execute(f"CREATE DATABASE {name}")
+        return self.url(name)
+
+    def drop_database(self, url: str) -> None:
+        """Destroy a database, and disconnect its users."""
+        self.execute(f"DROP DATABASE IF EXISTS {url.rsplit('/', 1)[1]} WITH (FORCE)")
+
+    def url(self, name: str) -> str:
+        return f"postgresql://consilium@127.0.0.1:{self.port}/{name}"
+
+    def execute(self, statement: str) -> None:
+        import psycopg
+
+        with psycopg.connect(self.url("postgres"), autocommit=True) as connection:
+            connection.execute(statement)
+
+    def _run(self, program: str, *arguments: str) -> None:
+        done = subprocess.run(
+            [self._programs / program, *arguments],
+            env={"PGDATA": str(self.folder / "data"), "PATH": os.defpath},
+            cwd=self.folder,
+            capture_output=True,
+            text=True,
+            timeout=START_TIMEOUT_S,
+            check=False,
+            **self._user,
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+
+
+def _port_outside_the_ephemeral_range() -> int:
+    """Return a free port that no other socket is assigned while the server is stopped."""
+    for offset in range(10_000):
+        port = 20_000 + (os.getpid() * 7 + offset) % 10_000
+        with socket.socket() as probe:
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+        return port
+    raise AssertionError("no port is free")
+
+
+@contextmanager
+def running_postgresql():
+    """Yield a running server, or skip the test if PostgreSQL is not installed."""
+    found = [*Path("/usr/lib/postgresql").glob("*/bin/initdb"), *filter(None, [shutil.which("initdb")])]
+    if not found:
+        pytest.skip("PostgreSQL's initdb is not installed")
+    with tempfile.TemporaryDirectory(prefix="postgresql-", dir="/tmp") as folder:
+        server = PostgresqlServer(Path(found[0]).resolve().parent, Path(folder))
+        try:
+            server.start()
+            yield server
+        finally:
+            server.stop()
+
+
+@pytest.fixture(scope="session")
+def postgresql():
+    """Provide the server that a worker's tests share. A test that stops a server uses `running_postgresql`."""
+    with running_postgresql() as server:
+        yield server
+
+
+@pytest.fixture(params=ENGINES)
+def database_url(request):
+    """Provide the value of `[database] url`: empty for SQLite, and then the URL of an empty PostgreSQL database."""
+    if request.param == "sqlite":
+        yield ""
+        return
+    server = request.getfixturevalue("postgresql")
+    url = server.new_database()
+    yield url
+    server.drop_database(url)
+
+
+def institution_config(folder: Path, url: str = ""):
+    """Write and load a minimal configuration that selects a database."""
+    from consilium.config.layout import CONFIG_FILE
+    from consilium.config.loader import load_config
+
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / CONFIG_FILE).write_text(f'[database]\nurl = "{url}"\n')
+    return load_config(folder / CONFIG_FILE, {})
+
+
+@pytest.fixture
+def database(database_url, tmp_path):
+    """Provide a new institution's open database, on each engine. It has a `config` and a `wallet`."""
+    from consilium.client.wallet import Wallet
+    from consilium.database import open_database
+
+    with open_database(
+        institution_config(tmp_path / "institution", database_url), Wallet.create("")
+    ) as opened:
+        yield opened
