@@ -13,6 +13,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import Config
+from consilium.database import Database, open_database
 from consilium.ingest.queue import wiring as receiving
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ledger.genesis import Genesis
@@ -49,8 +50,8 @@ class SidecarConfig:
 
 @dataclass(frozen=True, slots=True)
 class SidecarConnections:
-    """A sidecar's live connections: its session, the configured custodians (own node first) and the ingestion
-    pipeline.
+    """A sidecar's live connections: its session, the configured custodians (own node first), the ingestion
+    pipeline and the institution's database.
 
     If a task in `running` ends, the process must exit.
     """
@@ -59,15 +60,18 @@ class SidecarConnections:
     custodians: Sequence[RpcClient]
     road: IngestionPipeline
     running: Sequence[asyncio.Task[None]]
+    database: Database
 
 
 @asynccontextmanager
 async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnections]:
-    """Connect to the node, and run the ingestion pipeline and the wallet reloader.
+    """Open the database, connect to the node, and run the ingestion pipeline and the wallet reloader.
 
-    Raises the same errors as `receiving.opened`.
+    Raises the same errors as `open_database` and `open_pipeline`.
     """
     async with AsyncExitStack() as stack:
+        database = await asyncio.to_thread(open_database, beside.config, beside.institution)
+        stack.push_async_callback(asyncio.to_thread, database.close)
         rpc = await stack.enter_async_context(beside.node.client())
         others = [
             await stack.enter_async_context(one.client())
@@ -81,7 +85,7 @@ async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnect
         recording = await stack.enter_async_context(background_recording(road))
         wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet)
-        yield SidecarConnections(institution, named, road, (recording, wallet))
+        yield SidecarConnections(institution, named, road, (recording, wallet), database)
 
 
 async def end_task(task: asyncio.Task[Any]) -> None:
