@@ -53,5 +53,6 @@ AREAS: Final = {
 }
 declare_areas(AREAS)
 
+CODES: Final = frozenset(code for area in AREAS.values() for code in area)
 TRANSIENT: Final = frozenset(("database.unreachable", "database.locked", "database.full"))
 """The codes after which the same request may succeed later. HTTP servers answer them with 503."""

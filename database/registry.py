@@ -15,6 +15,7 @@ BUILT_IN: Final[tuple[str, ...]] = (
     # Ingestion
     # The endpoint
     # The node
+    "consilium.node.services.patient_index.directory",
     # Backups
 )
 """The modules that each define a built-in store's `SCHEMA`."""

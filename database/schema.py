@@ -126,6 +126,7 @@ COUNTERS: Final = CORE.table(
     sa.Column("value", sa.BigInteger, nullable=False),
     journaled=True,
 )
+SUSPENSIONS: Final = CORE.table("suspensions", sa.Column("kind", sa.Text, primary_key=True), journaled=True)
 IMPORTED_FILES: Final = CORE.table(
     "imported_files",
     sa.Column("mark", sa.LargeBinary, primary_key=True),

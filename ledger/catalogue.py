@@ -1383,10 +1383,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "patients.directory_unusable": _entry(
             "The node's patient index cannot be read or written.",
-            "The message gives the reason. Free disk space, mount the disk for writing, or make the node's "
-            "user the owner of `data/patients` in the node's folder; no data is lost. Only if the message "
-            "says that the file is malformed or not a database, move it away and register the patients "
-            "again. Until then, the node attests no erasures.",
+            "The node's operator runs `consilium doctor`, which names the fault of the institution's database. "
+            "Until it is repaired, the node attests no erasures.",
         ),
         "patients.disabled": _entry(
             "The node has no institution wallet, so patient discovery is disabled.",

@@ -39,6 +39,7 @@ IMPORTED = (
     "consilium.gateway.app.endpoint_process",
     "consilium.cli.gateway.commands",
     "consilium.appkit.contract_digests",
+    "consilium.database.opening",
 )
 
 

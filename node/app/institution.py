@@ -16,6 +16,7 @@ from consilium.config.staff_names import StaffNames
 from consilium.contracts.access import readings
 from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.records.tombstones import patient_erased
+from consilium.database.lazy import LazyDatabase
 from consilium.gateway.app import erasure as endpoint
 from consilium.gateway.core.settings import FOLDER as ENDPOINT_FOLDER
 from consilium.ingest.queue import erasure as receiving
@@ -59,6 +60,7 @@ class Institution:
         executor, store = parts.executor, parts.executor.store
         key = parts.key.public
         self._config, self._wallet, self._chain = config, parts.wallet, store
+        self.database = None if parts.wallet is None else LazyDatabase(config, parts.wallet)
         self._summaries: SummaryService | None = None
         if parts.wallet is not None:
             self._summaries = SummaryService(
@@ -73,6 +75,7 @@ class Institution:
         self.patients = PatientIndexService(
             folder=config.data_dir / PATIENTS_FOLDER,
             wallet=parts.wallet,
+            database=self.database,
             chain_id=store.chain_id,
             state=lambda: store.state,
             clock=parts.clock,

@@ -21,6 +21,7 @@ from consilium.contracts.records import (
     tombstones,
 )
 from consilium.contracts.registry import operation
+from consilium.database import errors as database_errors
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
@@ -42,7 +43,13 @@ SHARES_ROUNDS: Final = 1_800
 """The number of rounds between scans of all key shares, which is about an hour. The first scan runs at startup."""
 IDLE_ROUNDS: Final = 300
 """The number of rounds between scrubs of data that was deleted without an erasure order."""
-WAITING: Final = ("patients.directory_unusable", "receiving.full", "receiving.unusable", "vault.unavailable")
+WAITING: Final = (
+    "patients.directory_unusable",
+    "receiving.full",
+    "receiving.unusable",
+    "vault.unavailable",
+    *sorted(database_errors.CODES),
+)
 """The errors that pause attestation until the operator fixes them. The node keeps running."""
 SETTLED: Final = ("ok", "erasure.attested_already")
 

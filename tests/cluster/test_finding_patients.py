@@ -11,10 +11,10 @@ import pytest
 from consilium.cli.demo.canaries import find, needles_of
 from consilium.client.crypto import group
 from consilium.client.crypto.release import Partial
+from consilium.config.layout import node_config
+from consilium.database import open_database
 from consilium.node.services.patient_index.api import SignedLookup
 from consilium.node.services.patient_index.directory import Directory
-from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
-from consilium.node.services.patient_index.service import DIRECTORY_FILE
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.unit.node.fake_node import FakeNode, served
@@ -115,7 +115,9 @@ async def test_an_unknown_patient_is_found(tmp_path: Path) -> None:
         ordered = ("--patient", ada, "--basis", "consent-withdrawn")
         await desk.run("erasure", "request", *desk.by("ada", NORTH), *ordered)
         assert (await desk.run("patients", "find", *at_east))["patients"] == []
-        directory = Directory(cluster.nodes[NORTH].path / "data" / PATIENTS_FOLDER / DIRECTORY_FILE)
+        directory = Directory(
+            open_database(node_config(cluster.nodes[NORTH].path), cluster.institution(NORTH))
+        )
         async with asyncio.timeout(30):
             while directory.numbers(bytes.fromhex(ada)):
                 await cluster.commit(NORTH)

@@ -11,7 +11,14 @@ from typing import NamedTuple, Protocol
 
 from consilium.client.crypto.release import Partial
 from consilium.client.rpc.patients import Agreed
-from consilium.node.services.patient_index.directory import LookupLogEntry
+
+
+class LookupLogEntry(NamedTuple):
+    """A log entry for a lookup that matched a patient."""
+
+    at_ms: int
+    institution: bytes
+    asker: bytes
 
 
 class SignedLookup(NamedTuple):

@@ -1,76 +1,85 @@
-"""The institution's private SQLite patient index and lookup log.
+"""The institution's private patient index and lookup log.
 
 A patient is stored under a *locator*, a hash of this institution and the tag of a national identifier. Two indexes
 therefore cannot be correlated, and a stolen one cannot be searched without k members of the tag key. A match
 returns a value that was encrypted at registration for holders of the tag.
 
-Every lookup is logged before it is answered. Misses are kept for a year, and matches for the period of an
+Every lookup is logged before it is answered. Requests are kept for a year, and matches for the period of an
 accounting of disclosures (45 CFR 164.528: six years).
 """
 
 from __future__ import annotations
 
-import contextlib
-import sqlite3
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+import sqlalchemy as sa
 
-DIRECTORY_MODE: Final = 0o600
-LOCK_TIMEOUT_S: Final = 10.0
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.database import Database, DatabaseTransaction, StoreSchema, patient_column
+from consilium.ledger.errors import Refused
+from consilium.node.services.patient_index.api import LookupLogEntry
+
 QUESTIONS_KEPT_MS: Final = 366 * DAY_MS
 HITS_KEPT_MS: Final = 6 * 366 * DAY_MS
 LINES_MAX: Final = 10_000
 """The maximum number of lookups shown to a patient, newest first."""
 NUMBERS_PER_PATIENT_MAX: Final = 16
 
-_TABLES: Final = """
-CREATE TABLE IF NOT EXISTS person (
-    locator BLOB PRIMARY KEY, patient BLOB NOT NULL, sealed BLOB NOT NULL, agreed TEXT NOT NULL,
-    since_ms INTEGER NOT NULL
-);
-CREATE TABLE IF NOT EXISTS question (
-    digest BLOB PRIMARY KEY, at_ms INTEGER NOT NULL, kind TEXT NOT NULL, institution BLOB NOT NULL, asker BLOB NOT NULL,
-    patient BLOB
-);
-CREATE INDEX IF NOT EXISTS person_patient ON person (patient);
-CREATE INDEX IF NOT EXISTS question_rate ON question (institution, kind, at_ms);
-CREATE INDEX IF NOT EXISTS question_patient ON question (patient, at_ms);
-"""
+SCHEMA: Final = StoreSchema("discovery", legacy="consilium.node.services.patient_index.legacy")
+ENTRIES: Final = SCHEMA.table(
+    "entries",
+    sa.Column("locator", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("entry", sa.LargeBinary, nullable=False),
+    journaled=True,  # A patient who has withdrawn must not become findable again.
+)
+REQUESTS: Final = SCHEMA.table(
+    "requests",
+    sa.Column("request", sa.LargeBinary, primary_key=True),
+    sa.Column("at_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("kind", sa.Text, nullable=False),
+    sa.Column("institution", sa.LargeBinary, nullable=False),
+    sa.Column("asker", sa.LargeBinary, nullable=False),
+    sa.Index("ix_discovery_requests_rate", "institution", "kind", "at_ms"),
+)
+MATCHES: Final = SCHEMA.table(
+    "matches",
+    patient_column(primary_key=True),
+    sa.Column("request", sa.LargeBinary, primary_key=True),
+    sa.Column("at_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("match", sa.LargeBinary, nullable=False),
+)
 
 
-class LookupLogEntry(NamedTuple):
-    """A log entry for a lookup that matched a patient."""
+class IndexEntry(NamedTuple):
+    """A patient's registration: their id, the value for holders of the tag, and who agreed to it and when."""
 
-    at_ms: int
-    institution: bytes
-    asker: bytes
+    patient: bytes
+    sealed: bytes
+    agreed: str
+    since_ms: int
 
 
 class Directory:
-    """The patient index. Methods block on disk I/O, and raise Refused `patients.directory_unusable`."""
+    """The patient index. Methods block, and raise Refused `database.*`."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
+    def __init__(self, database: Database) -> None:
+        database.prepare(SCHEMA)
+        self._database = database
 
     def register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: str, now_ms: int) -> None:
         """Durably register a patient under a locator.
 
         Raises Refused `patients.number_taken` if it belongs to another patient, or `patients.too_many_numbers`.
         """
-        with self._open() as table:
-            found = table.execute("SELECT patient FROM person WHERE locator = ?", (locator,)).fetchone()
-            if found is not None and found[0] != patient:
-                raise Refused("patients.number_taken", found[0].hex())
-            count = table.execute("SELECT count(*) FROM person WHERE patient = ?", (patient,)).fetchone()[0]
-            if found is None and count >= NUMBERS_PER_PATIENT_MAX:
+        with self._database.write() as transaction:
+            found = _find(transaction, locator)
+            if found is not None and found.patient != patient:
+                raise Refused("patients.number_taken", found.patient.hex())
+            if found is None and self.numbers(patient) >= NUMBERS_PER_PATIENT_MAX:
                 raise Refused("patients.too_many_numbers", f"the limit is {NUMBERS_PER_PATIENT_MAX}")
-            row = (locator, patient, sealed, agreed, now_ms)
-            table.execute("INSERT OR REPLACE INTO person VALUES (?, ?, ?, ?, ?)", row)
+            add_entry(transaction, locator, IndexEntry(patient, sealed, agreed, now_ms))
 
     def note(
         self, digest: bytes, kind: str, institution: bytes, asker: bytes, now_ms: int, limit: int
@@ -79,79 +88,103 @@ class Directory:
 
         Raises Refused `patients.too_often` if the institution made `limit` requests of this kind within a day.
         """
-        with self._open() as table:
-            if table.execute("SELECT 1 FROM question WHERE digest = ?", (digest,)).fetchone():
+        with self._database.write() as transaction:
+            if not add_request(transaction, digest, kind, LookupLogEntry(now_ms, institution, asker)):
                 return
             # Ignore future-dated entries from a wrong clock, which would otherwise count for more than a day.
-            recent = "SELECT count(*) FROM question WHERE institution = ? AND kind = ? AND at_ms > ? AND at_ms <= ?"
-            count = table.execute(recent, (institution, kind, now_ms - DAY_MS, now_ms)).fetchone()[0]
-            if count >= limit:
+            recent = sa.select(sa.func.count()).where(
+                REQUESTS.c.institution == institution,
+                REQUESTS.c.kind == kind,
+                REQUESTS.c.at_ms.between(now_ms - DAY_MS + 1, now_ms),
+            )
+            if (count := transaction.execute(recent).scalar_one() - 1) >= limit:
                 raise Refused("patients.too_often", f"{count} lookups within a day; the limit is {limit}")
-            row = (digest, now_ms, kind, institution, asker)
-            table.execute("INSERT INTO question VALUES (?, ?, ?, ?, ?, NULL)", row)
 
     def look(self, digest: bytes, locator: bytes) -> tuple[bytes, bytes] | None:
-        """Return the patient and encrypted id for a locator, and durably add the match to the access log entry."""
-        with self._open() as table:
-            find = "SELECT patient, sealed FROM person WHERE locator = ?"
-            found = table.execute(find, (locator,)).fetchone()
-            if found is not None:
-                table.execute("UPDATE question SET patient = ? WHERE digest = ?", (found[0], digest))
-        return None if found is None else (found[0], found[1])
+        """Return the patient and encrypted id for a locator, and durably log the match of a logged request."""
+        with self._database.write() as transaction:
+            if (found := _find(transaction, locator)) is None:
+                return None
+            request = transaction.execute(REQUESTS.select().where(REQUESTS.c.request == digest)).one()
+            entry = LookupLogEntry(request.at_ms, request.institution, transaction.decrypt(request.asker))
+            add_match(transaction, found.patient, digest, entry)
+        return found.patient, found.sealed
 
     def lines(self, patient: bytes) -> list[LookupLogEntry]:
         """Return the lookups that matched the patient, newest first."""
-        with self._open() as table:
-            rows = table.execute(
-                "SELECT at_ms, institution, asker FROM question WHERE patient = ? ORDER BY at_ms DESC LIMIT ?",
-                (patient, LINES_MAX),
-            )
-            return [LookupLogEntry(*row) for row in rows]
+        mine = MATCHES.select().where(MATCHES.c.patient == self._database.patient_ref(patient))
+        with self._database.read() as transaction:
+            rows = transaction.execute(mine.order_by(MATCHES.c.at_ms.desc()).limit(LINES_MAX)).all()
+            return [transaction.unpack(row.match, LookupLogEntry) for row in rows]
 
     def numbers(self, patient: bytes) -> int:
         """Return how many identifiers the patient has in the index."""
-        with self._open() as table:
-            count = table.execute("SELECT count(*) FROM person WHERE patient = ?", (patient,))
-            return int(count.fetchone()[0])
+        count = sa.select(sa.func.count()).where(ENTRIES.c.patient == self._database.patient_ref(patient))
+        with self._database.read() as transaction:
+            return int(transaction.execute(count).scalar_one())
 
     def forget(self, patient: bytes) -> int:
-        """Remove a patient's identifiers, overwriting them on disk, and return how many there were."""
-        with self._open() as table:
-            return table.execute("DELETE FROM person WHERE patient = ?", (patient,)).rowcount
+        """Remove a patient's identifiers, and return how many there were."""
+        ref = self._database.patient_ref(patient)
+        with self._database.write() as transaction:
+            return transaction.execute(ENTRIES.delete().where(ENTRIES.c.patient == ref)).rowcount
+
+    def erase(self, patient: bytes) -> None:
+        """Remove an erased patient from the index and the log, even if a hold keeps their other data."""
+        with self._database.write() as transaction:
+            self.forget(patient)
+            transaction.execute(
+                MATCHES.delete().where(MATCHES.c.patient == self._database.patient_ref(patient))
+            )
 
     def clear(self) -> None:
         """Empty the index after the tag key has changed."""
-        with self._open() as table:
-            table.execute("DELETE FROM person")
+        with self._database.write() as transaction:
+            transaction.execute(ENTRIES.delete())
 
-    def sweep(self, is_erased: Callable[[bytes], bool], now_ms: int) -> int:
-        """Remove erased patients from the index and log, and delete expired entries. Return the number of patients."""
-        with self._open() as table:
-            known = "SELECT patient FROM person UNION SELECT patient FROM question WHERE patient IS NOT NULL"
-            patients = table.execute(known).fetchall()
-        # Do not hold the database lock here, because there may be a million patients.
-        erased = [patient for (patient,) in patients if is_erased(patient)]
-        with self._open() as table:
-            for patient in erased:
-                table.execute("DELETE FROM person WHERE patient = ?", (patient,))
-                table.execute("UPDATE question SET patient = NULL WHERE patient = ?", (patient,))
-            table.execute(
-                "DELETE FROM question WHERE at_ms < ? OR (patient IS NULL AND at_ms < ?)",
-                (now_ms - HITS_KEPT_MS, now_ms - QUESTIONS_KEPT_MS),
+    def expire(self, now_ms: int) -> None:
+        """Delete expired log entries."""
+        with self._database.write() as transaction:
+            transaction.execute(REQUESTS.delete().where(REQUESTS.c.at_ms < now_ms - QUESTIONS_KEPT_MS))
+            transaction.execute(MATCHES.delete().where(MATCHES.c.at_ms < now_ms - HITS_KEPT_MS))
+
+    def sweep(self, is_erased: Callable[[bytes], bool]) -> int:
+        """Call `erase` for every erased patient in the index, and return their number. This reads the whole index."""
+        with self._database.read() as transaction:
+            rows = (row for page in transaction.pages(ENTRIES) for row in page)
+            erased = set(
+                filter(is_erased, (transaction.unpack(row.entry, IndexEntry).patient for row in rows))
             )
+        for patient in erased:
+            self.erase(patient)
         return len(erased)
 
-    @contextmanager
-    def _open(self) -> Iterator[sqlite3.Connection]:
-        try:
-            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._path.touch(DIRECTORY_MODE)
-            with contextlib.closing(sqlite3.connect(self._path, timeout=LOCK_TIMEOUT_S)) as table:
-                table.execute("PRAGMA synchronous = FULL")
-                table.execute("PRAGMA secure_delete = ON")
-                table.executescript(_TABLES)
-                with table:
-                    table.execute("BEGIN IMMEDIATE")
-                    yield table
-        except (OSError, sqlite3.Error) as error:
-            raise Refused("patients.directory_unusable", f"{self._path.name}: {error}") from None
+
+def add_entry(transaction: DatabaseTransaction, locator: bytes, entry: IndexEntry) -> None:
+    """Store or replace the registration under a locator."""
+    ref, key = transaction.database.patient_ref(entry.patient), _key_of(transaction, locator)
+    transaction.upsert(ENTRIES, {"locator": key, "patient": ref, "entry": transaction.pack(ref, entry)})
+
+
+def add_request(transaction: DatabaseTransaction, digest: bytes, kind: str, entry: LookupLogEntry) -> bool:
+    """Log a request. Return False if it is already logged."""
+    row = {"request": digest, "at_ms": entry.at_ms, "kind": kind, "institution": entry.institution}
+    return bool(transaction.insert_new(REQUESTS, {**row, "asker": transaction.encrypt(None, entry.asker)}))
+
+
+def add_match(transaction: DatabaseTransaction, patient: bytes, digest: bytes, entry: LookupLogEntry) -> None:
+    """Log that a request matched a patient."""
+    ref = transaction.database.patient_ref(patient)
+    row = {"patient": ref, "request": digest, "at_ms": entry.at_ms, "match": transaction.pack(ref, entry)}
+    transaction.insert_new(MATCHES, row)
+
+
+def _find(transaction: DatabaseTransaction, locator: bytes) -> IndexEntry | None:
+    row = transaction.execute(
+        ENTRIES.select().where(ENTRIES.c.locator == _key_of(transaction, locator))
+    ).first()
+    return None if row is None else transaction.unpack(row.entry, IndexEntry)
+
+
+def _key_of(transaction: DatabaseTransaction, locator: bytes) -> bytes:
+    return transaction.database.lookup("discovery.locator", locator)

@@ -18,6 +18,7 @@ from consilium.runtime import files
 PATIENTS_FOLDER: Final = "patients"
 """Below the node's data folder."""
 KEY_FILE: Final = "key"
+LEGACY_INDEX_FILE: Final = "directory.sqlite"
 KEY_FILE_BYTES_MAX: Final = CUSTODIANS_MAX * (DEAL_BYTES_MAX + 8)
 
 

@@ -1,9 +1,7 @@
 """The node's patient discovery service. It logs every lookup before answering it.
 
-    data/patients/key                 the deals that define the tag key (`key_file`)
-    data/patients/directory.sqlite    the patient index and lookup log (`directory`)
-
-A requester must be a member institution or one of its staff in the newest state. Rate limits apply per institution.
+The tag key's deals are in a file (`key_file`), and the index and its log are in the database (`directory`). A
+requester must be a member institution or one of its staff in the newest state. Rate limits apply per institution.
 """
 
 from __future__ import annotations
@@ -12,7 +10,9 @@ import asyncio
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+import structlog
 
 from consilium.client.crypto import tagging
 from consilium.client.crypto.release import Partial
@@ -24,19 +24,25 @@ from consilium.client.wallet.cards import CARD_TTL_MS, CLOCK_MS_MAX, read_card
 from consilium.contracts.people import identity
 from consilium.contracts.people.attestation import institution_of
 from consilium.contracts.records.tombstones import patient_erased
+from consilium.database import errors as database_errors
+from consilium.database.lazy import LazyDatabase
 from consilium.ledger import codec
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.node.services.patient_index.api import SignedLookup
-from consilium.node.services.patient_index.directory import Directory, LookupLogEntry
-from consilium.node.services.patient_index.key_file import read_deals, write_deals
+from consilium.node.services.patient_index.api import LookupLogEntry, SignedLookup
+from consilium.node.services.patient_index.key_file import LEGACY_INDEX_FILE, read_deals, write_deals
 from consilium.runtime.clock import NodeClock
 
-DIRECTORY_FILE: Final = "directory.sqlite"
+if TYPE_CHECKING:
+    from consilium.node.services.patient_index.directory import Directory
+
 QUESTION_AGE_MS_MAX: Final = 5 * 60 * 1000
 """The maximum clock difference between the requester and the node."""
 CARDS_MAX: Final = 4_096
+
+_T = TypeVar("_T")
+_log = structlog.get_logger("consilium.node")
 
 
 class _Installed(NamedTuple):
@@ -64,13 +70,14 @@ class PatientIndexService:
         *,
         folder: Path,
         wallet: Wallet | None,
+        database: LazyDatabase | None,
         chain_id: bytes,
         state: Callable[[], StateReader],
         clock: NodeClock,
         questions_per_day: int,
     ) -> None:
         self._folder = folder
-        self._directory = Directory(folder / DIRECTORY_FILE)
+        self._database = database
         self._wallet = wallet
         self._chain_id = chain_id
         self._state = state
@@ -105,7 +112,7 @@ class PatientIndexService:
     async def forget(self, patient: bytes) -> int:
         """See `PatientDiscovery`."""
         self._own()
-        return await asyncio.to_thread(self._directory.forget, patient)
+        return await asyncio.to_thread(self._use, lambda index: index.forget(patient))
 
     async def seen(self, question: SignedLookup) -> tuple[int, list[LookupLogEntry]]:
         """See `PatientDiscovery`."""
@@ -115,7 +122,7 @@ class PatientIndexService:
     async def withdraw(self, question: SignedLookup) -> int:
         """See `PatientDiscovery`."""
         self._require(question, "patients.withdraw", b"")
-        return await asyncio.to_thread(self._directory.forget, question.asker)
+        return await asyncio.to_thread(self._use, lambda index: index.forget(question.asker))
 
     async def leave_card(self, place: bytes, card: str) -> None:
         """See `PatientDiscovery`. A patient has one card here at a time."""
@@ -142,14 +149,40 @@ class PatientIndexService:
         self._cards[place] = found._replace(taken_by=digest)
         return found.card
 
+    def erase(self, patient: bytes) -> None:
+        """Remove an erased patient from the index and its log. This blocks."""
+        if self._has_index:
+            self._use(lambda index: index.erase(patient))
+
     def sweep(self) -> int:
-        """Remove erased patients and expired log entries, and return the number of patients. Blocks on disk I/O."""
-        if self._wallet is None or not (self._folder / DIRECTORY_FILE).exists():
+        """Remove erased patients and expired log entries, and return the number of patients. This blocks."""
+        if not self._has_index:
             return 0
         state = self._state()
-        return self._directory.sweep(lambda patient: patient_erased(state, patient), self._clock())
+        self._use(lambda index: index.expire(self._clock()))
+        return self._use(lambda index: index.sweep(lambda patient: patient_erased(state, patient)))
 
     # Blocking helpers
+
+    @property
+    def _has_index(self) -> bool:
+        if self._database is None:
+            return False
+        return self._database.was_created or (self._folder / LEGACY_INDEX_FILE).exists()
+
+    def _use(self, work: Callable[[Directory], _T]) -> _T:
+        """Call a function with the index. Other institutions learn only the code of a database failure."""
+        from consilium.node.services.patient_index.directory import Directory
+
+        if self._database is None:
+            raise Refused("patients.disabled")
+        try:
+            return work(Directory(self._database()))
+        except Refused as refusal:
+            if refusal.code not in database_errors.CODES:
+                raise
+            _log.warning(refusal.code, reason=refusal.detail)
+            raise Refused("patients.directory_unusable", refusal.code) from None
 
     def _own(self) -> Wallet:
         if self._wallet is None:
@@ -170,10 +203,12 @@ class PatientIndexService:
                     "with this key, no patient who is registered here could be found any more",
                 )
             share = share_of(deals, key, wallet.identity, wallet.encryption)
+            if (
+                is_other
+            ):  # A failure here must leave the old key, so that the operator's retry clears the index.
+                self._use(lambda index: index.clear())
             write_deals(self._folder, deals)
             self._installed = _Installed(tuple(deals), key, share)
-            if is_other:
-                self._directory.clear()
 
     def _read_key(self) -> _Installed | None:
         with self._lock:
@@ -201,7 +236,7 @@ class PatientIndexService:
 
     def _look(self, question: SignedLookup, locator: bytes) -> bytes | None:
         digest, _ = self._ask(question, "patients.look", locator)
-        found = self._directory.look(digest, locator)
+        found = self._use(lambda index: index.look(digest, locator))
         if found is None or identity.standing(self._state(), found[0]) is not None:
             return None
         return None if patient_erased(self._state(), found[0]) else found[1]
@@ -217,10 +252,10 @@ class PatientIndexService:
             raise Refused(
                 "codec.malformed", f"an encrypted patient id must have {SEALED_PATIENT_BYTES} bytes"
             )
-        self._directory.register(patient, locator, sealed, agreed, self._clock())
+        self._use(lambda index: index.register(patient, locator, sealed, agreed, self._clock()))
 
     def _seen(self, patient: bytes) -> tuple[int, list[LookupLogEntry]]:
-        return self._directory.numbers(patient), self._directory.lines(patient)
+        return self._use(lambda index: (index.numbers(patient), index.lines(patient)))
 
     def _ask(self, question: SignedLookup, method: str, payload: bytes) -> tuple[bytes, bytes]:
         """Verify and log a member's request. Return its digest and the responsible institution."""
@@ -228,9 +263,8 @@ class PatientIndexService:
         institution = institution_of(self._state(), question.asker)
         if institution is None:
             raise Refused("patients.not_a_member", question.asker.hex())
-        self._directory.note(
-            digest, method, institution, question.asker, self._clock(), self._questions_per_day
-        )
+        now_ms, limit = self._clock(), self._questions_per_day
+        self._use(lambda index: index.note(digest, method, institution, question.asker, now_ms, limit))
         return digest, institution
 
     def _require(self, question: SignedLookup, method: str, payload: bytes) -> bytes:

@@ -13,10 +13,12 @@ from consilium.client.operations.identity.patients import Member
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.database.lazy import LazyDatabase
 from consilium.node.services.patient_index.service import PatientIndexService
 from consilium.runtime.clock import NodeClock
 from consilium.testkit.memory.network import MemoryNetwork
 from consilium.testkit.memory.rpc import MemoryRpcClient
+from tests.databases import institution_config
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
 
 QUESTIONS_PER_DAY = 20
@@ -63,6 +65,7 @@ def desk_of(ward: MemoryNetwork, folder: Path, index: int) -> PatientIndexServic
     return PatientIndexService(
         folder=folder / str(index),
         wallet=ward.harness.wallets[index],
+        database=LazyDatabase(institution_config(folder / str(index)), ward.harness.wallets[index]),
         chain_id=ward.harness.chain_id,
         state=lambda: ward.node.executor.store.state,
         clock=NodeClock(ward.node.clock.now_ms),

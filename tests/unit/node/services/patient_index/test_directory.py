@@ -1,14 +1,15 @@
-"""The directory's file: what is kept for how long, and what a broken one says."""
+"""The patient index: retention, rate limits, encryption, and the import of the earlier file."""
 
 from __future__ import annotations
 
-from pathlib import Path
+import sqlite3
+from contextlib import closing
 
 import pytest
 
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from consilium.node.services.patient_index.directory import HITS_KEPT_MS, QUESTIONS_KEPT_MS, Directory
+from consilium.node.services.patient_index.directory import HITS_KEPT_MS, QUESTIONS_KEPT_MS, SCHEMA, Directory
 
 ADA, BEA, SOUTH = (bytes([n]) * 16 for n in range(3))
 KEY = bytes(32)
@@ -20,21 +21,21 @@ def asked(directory: Directory, number: int, at_ms: int, locator: bytes = b"") -
     directory.look(digest, locator)
 
 
-def test_lines_are_swept_when_they_are_old(tmp_path: Path) -> None:
-    directory = Directory(tmp_path / "new" / "directory.sqlite")
+def test_lines_are_swept_when_they_are_old(database) -> None:
+    directory = Directory(database)
     directory.register(ADA, KEY, b"sealed", "patient", 0)
     asked(directory, 1, 0, KEY)
     asked(directory, 2, 0)
-    directory.sweep(lambda patient: False, QUESTIONS_KEPT_MS + 1)
+    directory.expire(QUESTIONS_KEPT_MS + 1)
     assert len(directory.lines(ADA)) == 1
     asked(directory, 2, DAY_MS)  # its first line is gone, so it counts as new
-    directory.sweep(lambda patient: False, HITS_KEPT_MS + 1)
+    directory.expire(HITS_KEPT_MS + 1)
     assert directory.lines(ADA) == []
     assert directory.numbers(ADA) == 1
 
 
-def test_rates_are_of_a_day_and_a_kind(tmp_path: Path) -> None:
-    directory = Directory(tmp_path / "directory.sqlite")
+def test_rates_are_of_a_day_and_a_kind(database) -> None:
+    directory = Directory(database)
     for number in range(10):
         asked(directory, number, number)
     with pytest.raises(Refused) as refused:
@@ -45,27 +46,39 @@ def test_rates_are_of_a_day_and_a_kind(tmp_path: Path) -> None:
     asked(directory, 11, DAY_MS)
 
 
-def test_what_is_forgotten_leaves_the_file(tmp_path: Path) -> None:
-    path = tmp_path / "directory.sqlite"
-    directory = Directory(path)
-    sealed = b"sealed for whoever knows the tag"
-    directory.register(BEA, KEY, sealed, "patient", 0)
-    assert sealed in path.read_bytes()
-    assert directory.forget(BEA) == 1
-    assert sealed not in path.read_bytes()
-    assert path.stat().st_mode & 0o777 == 0o600
+def test_no_registration_is_readable_and_a_withdrawn_one_is_deleted(database) -> None:
+    directory = Directory(database)
+    patient, sealed = b"the patient's id", b"sealed for whoever knows the tag"
+    directory.register(patient, b"the locator", sealed, "patient", 0)
+    asked(directory, 1, 0, b"the locator")
+    with database.read() as transaction:
+        stored = repr([transaction.execute(table.select()).all() for table in SCHEMA.tables])
+    assert [text for text in ("patient's id", "whoever knows", "the locator") if text in stored] == []
+    assert directory.forget(patient) == 1
+    assert (directory.numbers(patient), len(directory.lines(patient))) == (0, 1)
+    directory.erase(patient)
+    assert directory.lines(patient) == []
 
 
-def test_a_damaged_file_is_said(tmp_path: Path) -> None:
-    path = tmp_path / "directory.sqlite"
-    path.write_bytes(b"no database" * 100)
-    with pytest.raises(Refused) as refused:
-        Directory(path).lines(ADA)
-    assert refused.value.code == "patients.directory_unusable"
+def test_the_earlier_file_is_imported_whole(database) -> None:
+    path = database.config.data_dir / "patients" / "directory.sqlite"
+    path.parent.mkdir(parents=True)
+    with closing(sqlite3.connect(path)) as old, old:
+        old.execute("CREATE TABLE person (locator, patient, sealed, agreed, since_ms)")
+        old.execute("CREATE TABLE question (digest, at_ms, kind, institution, asker, patient)")
+        old.execute("INSERT INTO person VALUES (?, ?, ?, 'patient', 1)", (KEY, ADA, b"sealed"))
+        rows = [(b"hit", 5, SOUTH, BEA, ADA), (b"miss", 6, SOUTH, BEA, None)]
+        old.executemany("INSERT INTO question VALUES (?, ?, 'look', ?, ?, ?)", rows)
+    directory = Directory(database)
+    assert not path.exists()
+    assert directory.lines(ADA) == [(5, SOUTH, BEA)]
+    assert directory.look(b"hit", KEY) == (ADA, b"sealed")
+    with pytest.raises(Refused, match="2 lookups"):
+        directory.note(b"third", "look", SOUTH, BEA, 7, 2)
 
 
-def test_what_a_wrong_clock_wrote_counts_once_its_time_has_come(tmp_path: Path) -> None:
-    directory = Directory(tmp_path / "directory.sqlite")
+def test_what_a_wrong_clock_wrote_counts_once_its_time_has_come(database) -> None:
+    directory = Directory(database)
     for number in range(10):
         asked(directory, number, DAY_MS + number)
     asked(directory, 10, 0)

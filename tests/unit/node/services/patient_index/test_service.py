@@ -123,6 +123,15 @@ async def test_an_erased_patient_is_found_no_more(three: Founders, monkeypatch: 
     assert await code_of(desk.register(petra.identity, LOCATOR, SEALED, "patient")) == "erasure.erased"
 
 
+async def test_a_damaged_database_is_reported_without_its_path(three: Founders) -> None:
+    file = three.folder / str(NORTH) / "database" / "institution.sqlite"
+    file.parent.mkdir(exist_ok=True)
+    file.write_bytes(b"no database" * 100)
+    with pytest.raises(Refused) as refused:
+        await three.desk(NORTH).forget(bytes(16))
+    assert (refused.value.code, refused.value.detail) == ("patients.directory_unusable", "database.damaged")
+
+
 async def test_what_is_the_institutions_takes_its_token(three: Founders) -> None:
     url = three.members[NORTH].rpc.urls[0]
     async with RpcClient(url) as stranger:
@@ -162,6 +171,7 @@ async def test_a_node_of_nobody_refuses(tmp_path: Path) -> None:
     desk = PatientIndexService(
         folder=tmp_path,
         wallet=None,
+        database=None,
         chain_id=bytes(32),
         state=SimpleNamespace,  # type: ignore[arg-type]
         clock=NodeClock(lambda: 0),

@@ -1,0 +1,30 @@
+"""Activities that a restore has suspended until the operator confirms them with `consilium database confirm`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from consilium.database.schema import SUSPENSIONS
+
+if TYPE_CHECKING:
+    from consilium.database.transaction import DatabaseTransaction
+
+
+def suspend(transaction: DatabaseTransaction, kind: str) -> None:
+    """Suspend an activity, such as `clients` or `enrolment`."""
+    transaction.insert_new(SUSPENSIONS, {"kind": kind})
+
+
+def is_suspended(transaction: DatabaseTransaction, kind: str) -> bool:
+    """Return whether an activity is suspended."""
+    return transaction.execute(SUSPENSIONS.select().where(SUSPENSIONS.c.kind == kind)).first() is not None
+
+
+def suspended(transaction: DatabaseTransaction) -> list[str]:
+    """Return the suspended activities, sorted."""
+    return sorted(transaction.execute(SUSPENSIONS.select()).scalars())
+
+
+def confirm(transaction: DatabaseTransaction, kind: str) -> bool:
+    """Resume an activity. Return False if it was not suspended."""
+    return bool(transaction.execute(SUSPENSIONS.delete().where(SUSPENSIONS.c.kind == kind)).rowcount)
