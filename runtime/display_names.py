@@ -208,7 +208,7 @@ class NameIndex:
 def may_be_known(text: str, size: int) -> bool:
     """Return whether the text could be a name or id prefix, so that invalid input causes no lookup."""
     digits = text.strip().rstrip("…").lower()
-    if _HEX.fullmatch(digits) and any(one.isdigit() for one in digits):
+    if _HEX.fullmatch(digits) and (len(digits) >= SHOWN_DIGITS_MIN or any(one.isdigit() for one in digits)):
         return TYPED_DIGITS_MIN <= len(digits) < 2 * size
     return len(text.strip().encode("utf-8", "replace")) >= TYPED_BYTES_MIN and bool(sanitise_name(text))
 

@@ -153,4 +153,4 @@ def test_what_is_shown_in_short_can_be_typed(ids: list[bytes]) -> None:
 
 def test_nobody_is_asked_for_a_slip() -> None:
     assert not any(may_be_known(text, 16) for text in ("", "12", "zz", "123", "ab" * 16 + "0", "\u200b" * 9))
-    assert all(may_be_known(text, 16) for text in ("Ada", "5b0c", "華山", "St. Anna"))
+    assert all(may_be_known(text, 16) for text in ("Ada", "5b0c", "bdbfeabc", "華山", "St. Anna"))
