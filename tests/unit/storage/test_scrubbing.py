@@ -14,6 +14,7 @@ from consilium.storage.leveldb import LevelKV
 from consilium.storage.scrubbing import scrub, unscrubbed
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
+from tests.folders import contents_of
 from tests.unit.storage.vault.test_disk import digest_of, entry
 
 ROW_BYTES = 4_096
@@ -21,7 +22,7 @@ ROW_BYTES = 4_096
 
 def found(folder: Path, needle: bytes) -> list[str]:
     """The files that hold these bytes."""
-    return sorted(path.name for path in folder.iterdir() if path.is_file() and needle in path.read_bytes())
+    return sorted(name for name, raw in contents_of(folder).items() if needle in raw)
 
 
 def row(number: int) -> tuple[bytes, bytes]:
@@ -73,7 +74,7 @@ def test_wherever_the_rows_lie(store: LevelKV, deleted: list[int]) -> None:
         store.write(noted(row(number)[0]), sync=True)
     assert any(found(store.folder, sample(number)) for number in deleted)
     assert scrub(store, (schema.ENVELOPE,))
-    files = [path.read_bytes() for path in store.folder.iterdir() if path.is_file()]
+    files = contents_of(store.folder).values()
     for number in range(400):
         assert any(sample(number) in raw for raw in files) == (number not in deleted), number
 

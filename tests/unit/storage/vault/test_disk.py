@@ -14,6 +14,7 @@ from consilium.storage.leveldb import LevelKV
 from consilium.storage.vault import disk, port, streams
 from consilium.storage.vault.disk import EnvelopeStore, Totals, Vault
 from consilium.storage.vault.port import PIECE_BYTES, check_all, is_whole
+from tests.folders import contents_of
 
 
 def digest_of(envelope: bytes) -> bytes:
@@ -131,12 +132,12 @@ def test_erased_bytes_leave_the_disk(tmp_path: Path) -> None:
     opened = Vault(LevelKV(tmp_path / "vault", create=True), digest_of, create=True)
     opened.put_many([entry(marker), SECOND])
     opened.scrub()
-    assert any(marker in file.read_bytes() for file in (tmp_path / "vault").iterdir())
+    assert any(marker in raw for raw in contents_of(tmp_path / "vault").values())
     opened.erase([digest_of(marker)])
     opened.scrub()
     opened.close()
     reopened = Vault(LevelKV(tmp_path / "vault"), digest_of)
-    assert not any(marker in file.read_bytes() for file in (tmp_path / "vault").iterdir())
+    assert not any(marker in raw for raw in contents_of(tmp_path / "vault").values())
     assert reopened.get(SECOND[0]) == SECOND[1]
     reopened.close()
 
