@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
 from consilium.client.operations.charts.decisions import ENDED
@@ -39,6 +39,8 @@ class _CachedChart:
     institution: bytes
     is_behind: bool
     """Whether newer records may be missing from the chart."""
+    has_news: bool = False
+    """Whether an event has announced changes since the chart was read."""
 
 
 class EvictionListener(Protocol):
@@ -81,7 +83,7 @@ class OpenCharts:
         self._memory_bytes_max = memory_bytes_max
         self._clock_ms = clock_ms
         self._kept: OrderedDict[_Key, _CachedChart] = OrderedDict()
-        self._opening: dict[_Key, asyncio.Task[OpenChart]] = {}
+        self._opening: dict[_Key, asyncio.Task[ReadChart]] = {}
         self._outdated: set[_Key] = set()
         """The charts that got new records while they were being opened."""
         self._polls: PollingDetector[_Key] = PollingDetector()
@@ -109,14 +111,34 @@ class OpenCharts:
                 return kept.read.chart
         else:
             self._polls.require_hand(key)
-        task = self._opening.get(key)
-        if task is None:
-            task = self._opening[key] = asyncio.create_task(self._open(asker, patient, key))
-            task.add_done_callback(lambda _: self._done(key))
-        chart = await asyncio.shield(task)
+        chart = (await self._shared_read(asker, patient, key)).chart
         if kept is None and key in self._kept:
             self._polls.note(key)
         return chart
+
+    async def reload(self, asker: FhirRequester, patient: bytes, *, permitted_only: bool) -> ReadChart:
+        """Open a chart, or add what is new, newly permitted or failed before, and return it with its details.
+
+        With `permitted_only`, nothing is requested that the ledger would refuse.
+
+        Raises:
+            Refused: as `Charts.open`.
+        """
+        key = (asker.whose, patient)
+        if (running := self._opening.get(key)) is not None:
+            await asyncio.wait([running])  # It may have begun before the change that the caller knows of.
+        if (kept := self._cached(key)) is not None:
+            kept.read, kept.has_news = replace(kept.read, denied=frozenset()), False
+        return await self._shared_read(asker, patient, key, permitted_only=permitted_only)
+
+    async def _shared_read(
+        self, asker: FhirRequester, patient: bytes, key: _Key, *, permitted_only: bool = False
+    ) -> ReadChart:
+        task = self._opening.get(key)
+        if task is None:
+            task = self._opening[key] = asyncio.create_task(self._open(asker, patient, key, permitted_only))
+            task.add_done_callback(lambda _: self._done(key))
+        return await asyncio.shield(task)
 
     async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Open several charts, each with its own logged access decision. Denied patients are omitted."""
@@ -146,7 +168,7 @@ class OpenCharts:
         if not self._opening:
             self._closed.clear()
 
-    async def _open(self, asker: FhirRequester, patient: bytes, key: _Key) -> OpenChart:
+    async def _open(self, asker: FhirRequester, patient: bytes, key: _Key, permitted_only: bool) -> ReadChart:
         session = asker.session
         try:
             institution = (await session.identity_of(session.identity)).sponsor or session.identity
@@ -156,22 +178,28 @@ class OpenCharts:
                 known = self._cached(key)
                 try:
                     read = await self._reader.read(
-                        asker, patient, institution, known.read if known else None, is_told=self.is_told
+                        asker,
+                        patient,
+                        institution,
+                        known.read if known else None,
+                        is_told=self.is_told,
+                        permitted_only=permitted_only,
                     )
                 except Refused as refusal:
                     if refusal.code not in ENDED:
                         raise
                     continue  # A custodian saw the revocation first, so request a new decision.
                 if before == [self._closed[one] for one in concerned]:
-                    is_behind = read.is_behind or key in self._outdated
-                    self._keep(key, _CachedChart(read, session.identity, institution, is_behind))
-                    return read.chart
+                    has_news = key in self._outdated
+                    is_behind = read.is_behind or has_news
+                    self._keep(key, _CachedChart(read, session.identity, institution, is_behind, has_news))
+                    return read
         except Refused as refusal:
             if not is_transient_error(refusal):
                 raise
             before_it = self._cached(key)
             if before_it is not None:  # Fall back to the cached chart, which may lack newer records.
-                return before_it.read.chart
+                return replace(before_it.read, is_behind=True)
             raise Refused("gateway.unreachable", str(refusal)) from None
         raise Refused(
             "gateway.unreachable", "the patient's permissions kept changing while the chart was opened"
@@ -271,7 +299,12 @@ class OpenCharts:
         self._outdated.update(key for key in self._opening if key[1] == patient)
         for key, one in self._kept.items():
             if key[1] == patient:
-                one.is_behind = True
+                one.is_behind = one.has_news = True
+
+    def has_news(self, asker: FhirRequester, patient: bytes) -> bool:
+        """Return whether an event has announced changes to the requester's cached chart."""
+        kept = self._kept.get((asker.whose, patient))
+        return kept is not None and kept.has_news
 
     def is_behind(self, asker: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester's cached chart is absent or may lack new records."""

@@ -3,6 +3,9 @@
 The institution's node decrypts its own records without a ledger decision. Other institutions' records need
 decisions, and the chart expires with the earliest. Later records get their own decisions.
 
+Opening a chart requests its general records, so the ledger logs a refusal if the reader may not read those.
+Sensitive records are requested only if the reader's scope includes them (`scope`).
+
 A denial must not reveal whether records exist, so the reader requests the patient's compartments both if every
 record is denied and if there are none.
 """
@@ -11,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from consilium.client.operations.charts import access as reading, charts, own_records
@@ -20,9 +23,9 @@ from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
 from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
-from consilium.contracts.records import records
 from consilium.gateway.charts.assembly import AssembledChart, ChartRecord, assemble_chart, placeholder_patient
 from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.charts.scope import Scope, scope_of
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
@@ -43,13 +46,19 @@ Read = tuple[Opened, tuple[bytes, int] | None]
 class ReadChart:
     """A chart and its source records.
 
-    `denied` records are not requested again. `is_behind` means some may be missing.
+    `denied` records are not requested again. `is_behind` means some may be missing. Among the denied, `failed` records
+    were allowed but did not open, and `large` ones were allowed but exceed the size limit. `sensitive` lists the
+    readable and large records that are not general.
     """
 
     chart: OpenChart
     read: Sequence[Read]
     denied: frozenset[bytes] = frozenset()
     is_behind: bool = False
+    scope: Scope = field(default_factory=Scope)
+    failed: frozenset[bytes] = frozenset()
+    large: Sequence[RecordLine] = ()
+    sensitive: frozenset[bytes] = frozenset()
     bytes: int = field(init=False)
     """The estimated memory use."""
     has_others: bool = field(init=False)
@@ -73,7 +82,8 @@ class ReadChart:
             place: [entry for entry in versions if entry.decision is None]
             for place, versions in self.chart.older.items()
         }
-        return ReadChart(OpenChart(patient, entries, self.chart.until_ms, older), own, is_behind=True)
+        chart = OpenChart(patient, entries, self.chart.until_ms, older)
+        return replace(self, chart=chart, read=own, denied=frozenset(), is_behind=True, large=())
 
 
 @dataclass(slots=True)
@@ -88,6 +98,8 @@ class _Found:
     until_ms: int | None = None
     denied: set[bytes] = field(default_factory=set)
     is_incomplete: bool = False
+    failed: set[bytes] = field(default_factory=set)
+    large: set[bytes] = field(default_factory=set)
 
 
 class ChartReader:
@@ -105,24 +117,34 @@ class ChartReader:
         before: ReadChart | None,
         *,
         is_told: bool,
+        permitted_only: bool = False,
     ) -> ReadChart:
         """Read a chart, reusing the records in `before`. Other institutions' records are read only if `is_told`.
+
+        With `permitted_only`, not even general records are requested outside the reader's scope.
 
         Raises:
             Refused: `gateway.denied` or `gateway.unreachable`.
         """
         session = asker.session
-        lines = await records_of(session.rpc, patient)
+        lines, scope = await asyncio.gather(
+            records_of(session.rpc, patient), scope_of(asker, patient, wait=is_told)
+        )
         shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
         visible = {one.record for one in shown}
         known = [one for one in (before.read if before is not None else ()) if one[0].record in visible]
         denied = frozenset() if before is None else before.denied & visible
         new = visible - {one.record for one, _ in known} - denied
         own = [one.record for one in shown if one.record in new and one.author == institution]
-        others = [one.record for one in shown if one.record in new and one.author != institution]
+        others = [one for one in shown if one.record in new and one.author != institution]
+        requested = (
+            scope if permitted_only else replace(scope, permitted=scope.permitted.union(scope.general))
+        )
+        wanted = [one.record for one in others if requested.permits(one)]
+        # Without records of its own, only a decision can open the chart.
+        compartments = sorted(requested.permitted) if not own and before is None else []
         ours, theirs = await asyncio.gather(
-            _own(asker, patient, own),
-            self._others(asker, patient, others, alone=not own and before is None, is_told=is_told),
+            _own(asker, patient, own), self._others(asker, wanted, compartments, is_told=is_told)
         )
         is_behind = isinstance(theirs, Refused) or theirs.is_incomplete
         if isinstance(theirs, Refused):
@@ -140,24 +162,42 @@ class ChartReader:
         made = await asyncio.to_thread(arranged)
         until_ms = self._clock_ms() + RELEASE_WINDOW_MS if before is None else before.chart.until_ms
         chart = OpenChart(patient, made.entries, min(until_ms, theirs.until_ms or until_ms), made.older)
-        return ReadChart(chart, read, denied | theirs.denied, is_behind)
+        failed = (
+            theirs.failed
+            | (set(own) - {one.record for one in ours})
+            | (denied & before.failed if before else set())
+        )
+        large = theirs.large | denied.intersection(one.record for one in (before.large if before else ()))
+        readable = large.union(one.record for one, _ in read)
+        return ReadChart(
+            chart,
+            read,
+            denied | theirs.denied | {one.record for one in others if not requested.permits(one)},
+            is_behind,
+            scope,
+            frozenset(failed),
+            [one for one in newest_lines(lines, shown) if one.record in large] if large else (),
+            frozenset(
+                one.record for one in shown if one.record in readable and one.compartment in scope.sensitive
+            ),
+        )
 
     async def _others(
-        self, asker: FhirRequester, patient: bytes, wanted: Sequence[bytes], *, alone: bool, is_told: bool
+        self, asker: FhirRequester, wanted: Sequence[bytes], compartments: Sequence[bytes], *, is_told: bool
     ) -> _Found | Refused:
         """Read other institutions' records. If the network is unavailable, return the error instead of raising it.
 
-        If none is allowed and the institution has no records of its own (`alone`), request the compartments.
+        If none is allowed, request the `compartments`.
         """
         found = _Found()
-        if not is_told and (wanted or alone):
+        if not is_told and (wanted or compartments):
             return Refused("gateway.unreachable", "revocations cannot be detected at present")
         try:
             async with asyncio.timeout(OPENING_S):
                 if wanted:
                     await self._decided(asker, wanted, found)
-                if found.until_ms is None and alone:
-                    await _ask_for_all(asker, patient, found)
+                if found.until_ms is None and compartments:
+                    await _ask_for_compartments(asker, compartments, found)
         except TimeoutError:
             return Refused("gateway.unreachable", f"no access decision within {OPENING_S:g} s")
         except Refused as refusal:
@@ -170,6 +210,7 @@ class ChartReader:
         """Read slice by slice. A record that does not open counts as denied, unless a custodian was unavailable: the
         next request then asks again. If nothing opened during such an outage, this raises the custodian's error."""
         errors: list[Refused] = []
+        unanswered = set(wanted)
         about = charts.Asker(asker.application, asker.automated)
         parts = charts.read_records(
             asker.session, self._custodians, asker.purpose, wanted, about, with_files=True
@@ -179,10 +220,14 @@ class ChartReader:
                 _note_end(found, part.asked.decision.verdicts)
                 found.opened += [(one, (part.asked.transaction, 0)) for one in part.opened]
                 errors += [one.refusal for one in part.withheld]
+                found.failed.update(one.record for one in part.withheld if one.record is not None)
+                found.large.update(part.files)
+                unanswered.difference_update(*(one.records or () for one in part.asked.decision.verdicts))
         except Refused as refusal:
             if found.until_ms is None:
                 raise
             errors.append(refusal)
+        found.failed |= unanswered
         outages = [one for one in errors if one.code.startswith(OUTAGES)]
         if outages and not found.opened:
             raise outages[0]
@@ -198,16 +243,12 @@ async def _own(asker: FhirRequester, patient: bytes, wanted: Sequence[bytes]) ->
     return read.opened
 
 
-async def _ask_for_all(asker: FhirRequester, patient: bytes, found: _Found) -> None:
-    """Request the patient's compartments, so that the attempt is logged whether or not records exist."""
-    session = asker.session
-    known = await session.state(records.PATIENTS, patient)
-    if known is None:
-        return
+async def _ask_for_compartments(asker: FhirRequester, compartments: Sequence[bytes], found: _Found) -> None:
+    """Request compartments, so that the attempt is logged whether or not records exist."""
     asked = await reading.request(
-        session,
+        asker.session,
         asker.purpose,
-        compartments=known.compartments,
+        compartments=compartments,
         application=asker.application,
         automated=asker.automated,
     )

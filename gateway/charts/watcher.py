@@ -63,8 +63,14 @@ _ENDING: Final[tuple[EventKind, ...]] = (
 """Events that may end the decisions of their first subject, whether patient or reader."""
 _FOR_ALL: Final = (settings.CHANGED, roles.ROLES_CHANGED)
 """Events that may end any decision."""
-_NEWS: Final = (records.COMPLETED, corrections.CORRECTED, writing.CONFIRMED_BY)
-"""Events that add records to the chart of their first subject."""
+_NEWS: Final = (
+    records.COMPLETED,
+    corrections.CORRECTED,
+    writing.CONFIRMED_BY,
+    treatment.ATTESTED,
+    mandates.ISSUED,
+)
+"""Events that add records to the chart of their first subject, or let more of them be read."""
 KINDS: Final = tuple(one.name for one in (*_ENDING, *_FOR_ALL, *_NEWS))
 
 

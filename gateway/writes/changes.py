@@ -231,4 +231,7 @@ def _about(brought: IncomingResource) -> list[bytes]:
 
 
 def _content(value: Any) -> dict[str, Any]:
-    return {name: part for name, part in value.items() if name not in _OWN}
+    """Return what makes a version differ from another. Security labels count, because they decide who may read it."""
+    meta = value.get("meta")
+    labels = meta.get("security") if isinstance(meta, Mapping) else None
+    return {**{name: part for name, part in value.items() if name not in _OWN}, "meta": labels or None}

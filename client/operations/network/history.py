@@ -55,7 +55,8 @@ class RecordLine:
     It is `visible` once all `count` records of its bundle are anchored, unless it is `erased` individually, with
     its compartment or with the patient. `kept` means that the author's legal hold retained it when the patient was
     erased; it then cannot be read. `written` is the basis for writing it, or None if the network did not yet
-    require one or the bundle is incomplete. `later` is the record that corrects it, if any.
+    require one or the bundle is incomplete. `later` is the record that corrects it, if any. `also` lists the
+    compartments of its further categories.
     """
 
     record: bytes
@@ -71,6 +72,7 @@ class RecordLine:
     kept: bool = False
     written: writing.Written | None = None
     later: bytes | None = None
+    also: tuple[bytes, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,6 +279,7 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
                 event.time_ms,
                 event.transaction,
                 visible=False,
+                also=tuple(data.also),
             )
         )
 

@@ -1,0 +1,70 @@
+"""Predict which of a patient's compartments a reader may read, by running the decision table on certified state.
+
+A prediction grants nothing and is not logged. It keeps the endpoint from requesting records that the ledger would
+refuse, and it does not depend on which records exist.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.events import wait_until_visible
+from consilium.client.operations.network.history import RecordLine
+from consilium.contracts.access.decision import Question, decide
+from consilium.contracts.access.facts import gather
+from consilium.contracts.records import records
+from consilium.gateway.core.requester import FhirRequester
+from consilium.ledger.errors import Refused
+
+CERTIFIED_WAIT_S: Final = 3.0
+"""How long a prediction waits for the state to include the newest block."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """A patient's compartments and those that a reader may read. All are empty for an unknown patient.
+
+    `conditional` lists the permitted compartments in which a consent's conditions may exclude single records.
+    """
+
+    general: tuple[bytes, ...] = ()
+    sensitive: tuple[bytes, ...] = ()
+    permitted: frozenset[bytes] = frozenset()
+    conditional: frozenset[bytes] = frozenset()
+
+    def permits(self, line: RecordLine) -> bool:
+        """Return whether the reader may read all compartments of a record."""
+        return self.permitted.issuperset((line.compartment, *line.also))
+
+
+async def scope_of(asker: FhirRequester, patient: bytes, *, wait: bool = True) -> Scope:
+    """Predict a requester's scope. With `wait`, it includes a consent that was granted or revoked a moment ago."""
+    session = asker.session
+    if wait:
+        with suppress(Refused):  # Without a quorum, the older state is the best that there is.
+            await wait_until_visible(session.rpc, timeout_s=CERTIFIED_WAIT_S)
+    known = await session.state(records.PATIENTS, patient)
+    if known is None:
+        return Scope()
+    entries = await session.states(records.COMPARTMENTS, known.compartments)
+    is_general = {
+        one: entry is not None and entry.general
+        for one, entry in zip(known.compartments, entries, strict=True)
+    }
+    time_ms = max(session.clock_ms, await session.tip_ms())
+    facts = await CertifiedState(session.rpc).judge(
+        lambda state: gather(state, session.identity, patient, time_ms)
+    )
+    rulings = {
+        one: decide(Question(facts, one, general, asker.purpose, time_ms))
+        for one, general in is_general.items()
+    }
+    return Scope(
+        general=tuple(one for one, general in is_general.items() if general),
+        sensitive=tuple(one for one, general in is_general.items() if not general),
+        permitted=frozenset(one for one, ruling in rulings.items() if ruling.allow),
+        conditional=frozenset(one for one, ruling in rulings.items() if ruling.allow and ruling.obligations),
+    )
