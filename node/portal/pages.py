@@ -49,7 +49,7 @@ POLICY: Final = (
     "default-src 'none'",
     "script-src 'self' 'wasm-unsafe-eval'",
     "style-src 'self'",
-    "img-src 'self'",
+    "img-src 'self' data:",
     "worker-src 'self'",
     "base-uri 'none'",
     "form-action 'none'",

@@ -3,7 +3,7 @@
 
 import { eventsOfAll } from "./events.js";
 
-const KINDS = ["corrections.corrected", "erasure.carried_out", "records.anchored", "records.completed", "writing.confirmed",
+export const KINDS = ["corrections.corrected", "erasure.carried_out", "records.anchored", "records.completed", "writing.confirmed",
   "writing.hidden", "writing.recorded", "writing.unfounded"];
 
 /**

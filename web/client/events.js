@@ -20,22 +20,25 @@ export const told = ({ cursor, event }) => ({ cursor, kind: event.kind, subjects
 /**
  * Events as they are committed, across lost connections: none is missed, and none comes twice. It ends with the loop that
  * reads it. `after` is the cursor of the last event that was dealt with, "now", or nothing: from the first.
- * @param {import("./rpc.js").Rpc} rpc @param {{after?: string, kinds?: string[], subject?: string}} [choice]
+ * @param {import("./rpc.js").Rpc} rpc @param {{after?: string, kinds?: string[], subject?: string, signal?: AbortSignal}} [choice]
  */
-export async function* follow(rpc, { after, kinds, subject } = {}) {
+export async function* follow(rpc, { after, kinds, subject, signal } = {}) {
   let lost = Date.now();
-  for (let turn = 0; ; turn++) {
+  for (let turn = 0; !signal?.aborted; turn++) {
     const come = [];
     /** @type {(value?: any) => void} */
     let wake = () => {};
     let socket;
     let beat;
+    const close = () => socket?.close();
+    signal?.addEventListener("abort", close);
     try {
       socket = await Socket.open(rpc.urls[turn % rpc.urls.length], (method, params) => {
         if (method !== "events.event" || come.length >= WAITING_MAX) return socket?.close();
         come.push(params);
         wake();
       });
+      if (signal?.aborted) return;
       const choice = Object.entries({ after, kinds, subject }).filter(([, value]) => value !== undefined);
       const begun = await socket.call("events.subscribe", Object.fromEntries(choice));
       after = begun.after;
@@ -58,7 +61,8 @@ export async function* follow(rpc, { after, kinds, subject } = {}) {
       if (!LOST.has(error.code) || Date.now() - lost > GIVE_UP_MS) throw error;
     } finally {
       clearInterval(beat);
-      socket?.close();
+      signal?.removeEventListener("abort", close);
+      close();
     }
     await pause(PAUSE_MS);
   }

@@ -36,7 +36,7 @@ export class Fhir {
   }
 
   /** Any request. `location` is where what was made is found. @param {string} method @param {string} path */
-  async ask(method, path, { resource, headers = {} } = /** @type {{resource?: any, headers?: Record<string, string>}} */ ({})) {
+  async ask(method, path, { resource, headers = {}, parse = JSON.parse } = /** @type {{resource?: any, headers?: Record<string, string>, parse?: (text: string) => any}} */ ({})) {
     const given = { Accept: MEDIA, Authorization: `Bearer ${await this.#token()}`, ...(resource ? { "Content-Type": MEDIA } : {}), ...headers };
     const address = path.startsWith("http") ? path : `${this.base}/${path}`;
     let answer, text;
@@ -46,15 +46,15 @@ export class Fhir {
     } catch (error) {
       throw new Refused(error.name === "TimeoutError" ? "rpc.timeout" : "rpc.unreachable", this.base);
     }
-    const found = read(text);
+    const found = read(text, parse);
     if (!answer.ok) throw refusal(answer, found);
     return { resource: found, location: answer.headers.get("Location"), status: answer.status };
   }
 }
 
-function read(text) {
+function read(text, parse) {
   try {
-    return text ? JSON.parse(text) : null;
+    return text ? parse(text) : null;
   } catch {
     return null;
   }

@@ -98,7 +98,20 @@ export class Staffroom {
    * @param {string} patient @param {string} purpose @returns {Promise<string>}
    */
   async standing(patient, purpose) {
-    return (await this.#fhir.get(`${this.#at}/charts/${patient}`, {}, { "Purpose-Of-Use": purpose })).mark;
+    return (await this.chartStatus(patient, purpose)).mark;
+  }
+
+  /** Returns that mark, and what the clinician may read. The access log does not record it. @param {string} patient @param {string} purpose */
+  chartStatus(patient, purpose) {
+    return this.#fhir.get(`${this.#at}/charts/${patient}`, {}, { "Purpose-Of-Use": purpose });
+  }
+
+  /**
+   * Opens a chart and returns its status. An automatic update requests only what the clinician may read.
+   * @param {string} patient @param {string} purpose @param {boolean} automated
+   */
+  openChart(patient, purpose, automated) {
+    return this.#fhir.post(`${this.#at}/charts/${patient}`, { automated }, { "Purpose-Of-Use": purpose });
   }
 
   /** Have an application do something in the institution's name (client/desks.py). @param {string} application @param {string} act @param {any} asked */

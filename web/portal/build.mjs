@@ -21,10 +21,10 @@ const { plugin, workers: theirs } = await applicationsIn(resolve(process.argv[3]
   process.exit(1);
 });
 const common = { bundle: true, format: "esm", minify: true, target: "es2024", charset: "utf8", legalComments: "none",
-  logLevel: "warning", absWorkingDir: here, plugins: [plugin],
+  logLevel: "warning", absWorkingDir: here, plugins: [plugin], loader: { ".pfb": "binary", ".wasm": "binary" },
   alias: { "consilium-web": join(here, "..") }, nodePaths: [join(here, "..", "node_modules")], external: ["crypto", "fs", "path", "module", "url", "node:*"] };
-const own = (await readdir(join(here, "workers"))).sort().map((name) => `workers/${name.slice(0, -3)}`);
-const workers = [...own.map((out) => ({ in: join(here, `${out}.js`), out })), ...theirs];
+const own = (await readdir(join(here, "workers"))).sort().map((name) => `workers/${name}`);
+const workers = [...own.map((file) => ({ in: join(here, file), out: file.slice(0, -3) })), ...theirs];
 
 async function served() {
   await build({ ...common, entryPoints: [{ in: "main.js", out: "main" }, { in: "style.css", out: "style" }, ...workers],
@@ -43,7 +43,7 @@ async function single() {
   };
   const [script, style] = [await bundle("main.js"), await bundle("style.css")];
   const hashed = (text) => `'sha256-${createHash("sha256").update(text).digest("base64")}'`;
-  const policy = ["default-src 'none'", `script-src ${hashed(script)} 'wasm-unsafe-eval'`, `style-src ${hashed(style)}`,
+  const policy = ["default-src 'none'", `script-src ${hashed(script)} 'wasm-unsafe-eval'`, `style-src ${hashed(style)}`, "img-src data:",
     "worker-src blob:", "connect-src https: http://localhost:* http://127.0.0.1:*", "base-uri 'none'", "form-action 'none'"].join("; ");
   const parts = [`<meta http-equiv="Content-Security-Policy" content="${policy}">`, '<meta id="one-file">', `<style>${style}</style>`];
   for (const worker of workers) {

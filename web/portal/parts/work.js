@@ -32,7 +32,7 @@ export function task(name, message, { progress = () => {}, signal } = {}) {
 }
 
 // The page that is one file has its workers within: no modules, which browsers do not start for a file on disk.
-function started(name) {
+export function started(name) {
   const within = document.getElementById(`worker-${name}`)?.textContent;
   if (!within) return new Worker(`workers/${name}.js`, { type: "module" });
   const url = URL.createObjectURL(new Blob([within], { type: "text/javascript" }));

@@ -14,10 +14,10 @@ const coded = (system, code) => ({ coding: [{ system, code }] });
 const HL7 = "http://terminology.hl7.org/CodeSystem";
 
 /**
- * A consent as FHIR has it: the institution may read the general records.
+ * A consent as FHIR has it: the institution may read the general records, or all of them.
  * @param {import("../shift/shift.js").Shift} shift @param {string} patient @param {string} purpose @param {number} untilMs
  */
-export const proposalOf = ({ institution }, patient, purpose, untilMs) => ({
+export const proposalOf = ({ institution }, patient, purpose, untilMs, includesSensitive = false) => ({
   resourceType: "Consent",
   status: "proposed",
   scope: coded(`${HL7}/consentscope`, "patient-privacy"),
@@ -29,7 +29,7 @@ export const proposalOf = ({ institution }, patient, purpose, untilMs) => ({
     period: { end: new Date(untilMs).toISOString().slice(0, 10) },
     actor: [{ role: coded(`${HL7}/v3-ParticipationType`, "IRCP"), reference: { reference: `Organization/${institution}` } }],
     purpose: [{ system: `${HL7}/v3-ActReason`, code: purpose }],
-    securityLabel: [{ system: "urn:consilium:record-class", code: "general" }],
+    securityLabel: [{ system: "urn:consilium:record-class", code: includesSensitive ? "all" : "general" }],
   },
 });
 

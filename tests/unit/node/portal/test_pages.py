@@ -71,6 +71,7 @@ async def test_a_page_may_load_from_its_own_node_alone(address: str, path: str, 
         assert answer.headers["Cache-Control"] == kept
         policy = dict(one.split(" ", 1) for one in answer.headers["Content-Security-Policy"].split("; "))
         assert policy.pop("script-src") == "'self' 'wasm-unsafe-eval'"
+        assert policy.pop("img-src") == "'self' data:"  # Documents embed their images.
         assert set(policy.values()) == {"'none'", "'self'"}
 
 

@@ -1,0 +1,59 @@
+// <cs-chart-status .source> stands above a chart. It says what the chart lacks and why, and what the reader can do about it.
+
+import { html, nothing } from "lit";
+import { repeat } from "lit/directives/repeat.js";
+import { t } from "../parts/language.js";
+import "../parts/refusal.js";
+import type { ClinicianSource } from "./clinician-source.ts";
+import "./large-file.ts";
+import { SourceElement } from "./source-element.ts";
+
+class ChartStatus extends SourceElement {
+  static override properties = { isRetrying: { state: true } };
+
+  declare isRetrying: boolean;
+
+  override render() {
+    const { source } = this;
+    return html`
+      <div role="status">${this.#progress()}${this.#access()}</div>
+      ${source.failure ? this.#failure() : nothing}
+      ${source.reader === "clinician" ? this.#clinician(source as ClinicianSource) : nothing}
+      ${repeat(source.large, (record) => record.recordId, (record) => html`<cs-large-file .source=${source} .record=${record}></cs-large-file>`)}`;
+  }
+
+  #progress() {
+    const { loading, progress: { count, total } } = this.source;
+    if (!loading) return nothing;
+    return total ? html`<p class="busy"><label>${t("source.loading", { count: total })}<progress max=${total} .value=${count}></progress></label></p>`
+      : html`<p class="busy">${t("shell.loading")}</p>`;
+  }
+
+  #access() {
+    const { access, ended, reader, scope } = this.source;
+    if (access !== "open") return html`<p class="chart-notice strong">${t(`source.${access}.${reader}`)}</p>`;
+    if (ended === "sensitive") return html`<p class="chart-notice strong">${t("source.ended.sensitive")}</p>`;
+    // <cs-chart-asking> tells a clinician, next to the button that requests more.
+    if (!scope || reader === "clinician" || (scope.general === "all" && scope.sensitive === "all")) return nothing;
+    if (reader === "link") return html`<p class="chart-notice">${t("source.withheld.link")}</p>`;
+    return html`<details class="chart-notice"><summary>${t("source.withheld.representative")}</summary><p>${t("source.withheld.representative.how")}</p></details>`;
+  }
+
+  #failure() {
+    return html`<div class="chart-notice strong"><p role="alert">${t("source.failed")}</p>
+      <button class="second" ?disabled=${this.isRetrying} @click=${() => this.#retry()}>${t(this.isRetrying ? "shell.working" : "shell.again")}</button>
+      <cs-refusal .error=${this.source.failure}></cs-refusal></div>`;
+  }
+
+  #clinician(source: ClinicianSource) {
+    const count = source.records.filter((record) => source.canRelease(record) && !source.releasedVersion(record)).length;
+    return count > 0 ? html`<p class="chart-notice">${t("release.waiting", { count })}</p>` : nothing;
+  }
+
+  async #retry(): Promise<void> {
+    this.isRetrying = true;
+    await this.source.refresh();
+    this.isRetrying = false;
+  }
+}
+customElements.define("cs-chart-status", ChartStatus);

@@ -1,0 +1,246 @@
+// The chart of a clinician, from the institution's FHIR endpoint. It polls the chart's status, which the access log does not
+// record, and reloads only if the status has changed.
+
+import { Refused, isAway } from "../../client/refused.js";
+import { pause } from "../../client/rpc.js";
+import { Staffroom } from "../../client/staffroom.js";
+import { type Category, parseFhir } from "../../clinical/index.ts";
+import type { Shift } from "../shift/shift.js";
+import { ChartSource, type Scope, type SourceRecord, UPDATE_INTERVAL_MS, sleep } from "./source.ts";
+
+/** The response to `GET /staff/charts/PATIENT` (gateway/staff/chart_status.py). */
+interface ChartStatus {
+  mark: string;
+  outdated: boolean;
+  connected: boolean;
+}
+
+/** The response to `POST /staff/charts/PATIENT`. */
+interface OpenedChart {
+  mark: string;
+  scope: Scope;
+  write_basis: boolean;
+  incomplete: boolean;
+  sensitive: string[];
+  large: { record: string; author: string; recorded_ms: number; confirmed: boolean }[];
+}
+
+interface Extension {
+  url: string;
+  extension?: Extension[];
+  valueString?: string;
+  valueIdentifier?: { value?: string };
+}
+
+type Resource = SourceRecord["resource"] & {
+  meta?: { lastUpdated?: string; extension?: Extension[]; tag?: { system?: string; code?: string }[] };
+};
+
+interface Bundle {
+  total?: number;
+  link?: { relation: string; url: string }[];
+  entry?: { fullUrl: string; resource?: Resource; search?: { mode?: string } }[];
+}
+
+const POLL_MS = 1_000;
+/** After this many polls without a response, the chart says that it may be outdated. */
+const MISSED_POLLS_MAX = 4;
+const PAGE_RECORDS = 500;
+/** The summary needs these types, so they are loaded first. */
+const FIRST_TYPES = "AllergyIntolerance,Condition,Device,Flag,Immunization,Medication,MedicationRequest,MedicationStatement,Patient";
+const FIRST_KINDS: ReadonlySet<Category> = new Set(["allergies", "problems", "immunizations", "alerts"]);
+const ORIGIN = "urn:consilium:origin";
+const RELEASED = { system: "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", code: "N" };
+const RELEASE_ATTEMPTS = 50;
+const RELEASE_PAUSE_MS = 400;
+
+export class ClinicianSource extends ChartSource {
+  readonly shift: Shift;
+  /** Whether a record that the institution writes now counts as confirmed. */
+  hasWriteBasis = true;
+
+  readonly #room: Staffroom;
+  readonly #headers: Record<string, string>;
+  /** The mark of the records that are loaded, and the newest mark that the endpoint has reported. */
+  #mark: string | null = null;
+  #reportedMark = "";
+  #updatedMs = 0;
+  #hasFirstTypes = false;
+  #hasOpened = false;
+  #isOffline = false;
+
+  constructor(shift: Shift, patient: string, purpose: string) {
+    super("clinician", shift.session, patient, purpose);
+    this.shift = shift;
+    this.#room = new Staffroom(shift.fhir);
+    this.#headers = { "Purpose-Of-Use": purpose };
+  }
+
+  protected override hasLoaded(kind: Category): boolean {
+    return !this.loading || (this.#hasFirstTypes && FIRST_KINDS.has(kind));
+  }
+
+  protected async load(signal: AbortSignal): Promise<void> {
+    try {
+      const status: OpenedChart = await this.#room.openChart(this.patient, this.purpose, this.#hasOpened);
+      signal.throwIfAborted();
+      this.#hasOpened = true;
+      this.#applyStatus(status);
+      if (status.mark !== this.#mark) await this.#fetchRecords(status, signal);
+      this.#mark = status.mark;
+      this.large = status.large.filter(({ record }) => !this.records.some((one) => one.recordId === record)).map((one) => ({
+        recordId: one.record, source: one.author, recordedMs: one.recorded_ms, confirmed: one.confirmed,
+        categories: status.sensitive.includes(one.record) ? ["restricted"] : [] }));
+      this.failure = status.incomplete ? new Refused("gateway.unreachable") : null;
+    } catch (error) {
+      if (!isAway(error)) this.#keepOnly(() => false); // The login or the permission is gone.
+      throw error;
+    }
+  }
+
+  #applyStatus({ scope, mark, write_basis: hasWriteBasis }: OpenedChart): void {
+    this.setScope(scope);
+    [this.#reportedMark, this.hasWriteBasis] = [mark, hasWriteBasis];
+    // Remove revoked records at once, even if the reload then fails.
+    const isPermitted = (record: SourceRecord) => scope[record.categories.length > 0 ? "sensitive" : "general"] !== "none";
+    this.#keepOnly((record) => record.source === this.shift.institution || isPermitted(record));
+    this.notify();
+  }
+
+  #keepOnly(keep: (record: SourceRecord) => boolean): void {
+    if (!this.records.every(keep)) [this.records, this.#mark] = [this.records.filter(keep), null];
+  }
+
+  async #fetchRecords(status: OpenedChart, signal: AbortSignal): Promise<void> {
+    const sensitive = new Set(status.sensitive);
+    const previous = new Map(this.records.map((record) => [record.recordId, record]));
+    const found = new Map(status.large.flatMap(({ record }) => (previous.has(record) ? [[record, previous.get(record)!] as const] : [])));
+    const fetchPage = async (path: string): Promise<Bundle> => {
+      const bundle: Bundle = (await this.shift.fhir.ask("GET", path, { headers: this.#headers, parse: parseFhir })).resource;
+      signal.throwIfAborted();
+      for (const { fullUrl, resource, search } of bundle.entry ?? []) {
+        const record = resource && search?.mode === "match" ? recordOf(resource, fullUrl, sensitive) : null;
+        if (record) found.set(record.recordId, record);
+      }
+      return bundle;
+    };
+    // The first load shows each page as it arrives. An update replaces the records only once it has all of them.
+    const showProgress = (total: number | null) => {
+      if (!this.loading) return;
+      [this.records, this.progress] = [[...found.values()], { count: found.size, total }];
+      this.notify();
+    };
+    const everything = `Patient/${this.patient}/$everything`;
+    if (status.mark && this.loading) {
+      const first = await fetchPage(`${everything}?_type=${FIRST_TYPES}&_count=${PAGE_RECORDS}`);
+      this.#hasFirstTypes = !nextPage(first) && !status.incomplete;
+      showProgress(null);
+    }
+    for (let path = status.mark && `${everything}?_sort=-_lastUpdated&_count=${PAGE_RECORDS}`; path;) {
+      const page = await fetchPage(path);
+      path = nextPage(page);
+      if (path) showProgress(page.total ?? null);
+    }
+    this.records = [...found.values()];
+  }
+
+  protected async watch(signal: AbortSignal): Promise<void> {
+    let missed = 0;
+    for (await sleep(POLL_MS, signal); !signal.aborted; await sleep(POLL_MS, signal)) {
+      if (this.loading) continue;
+      try {
+        const status: ChartStatus = await this.#room.chartStatus(this.patient, this.purpose);
+        missed = 0;
+        if (!signal.aborted) await this.#update(status);
+      } catch (error) {
+        if (signal.aborted || (isAway(error) && ++missed < MISSED_POLLS_MAX)) continue;
+        if (!isAway(error)) this.#keepOnly(() => false);
+        [this.failure, this.#isOffline] = [error, true];
+        this.notify();
+        if (!isAway(error)) return;
+      }
+    }
+  }
+
+  async #update(status: ChartStatus): Promise<void> {
+    const isDue = Date.now() - this.#updatedMs >= UPDATE_INTERVAL_MS;
+    const hasReconnected = this.#isOffline && status.connected;
+    // The endpoint hears no events about a closed chart. Asking again is free, because it requests nothing that is refused.
+    const mayHaveNews = status.outdated || (status.mark === "" && !this.failure);
+    this.#isOffline = !status.connected;
+    if (status.mark === this.#reportedMark && !hasReconnected && !(mayHaveNews && isDue)) return;
+    [this.#reportedMark, this.#updatedMs] = [status.mark, Date.now()];
+    await this.refresh();
+  }
+
+  protected override stopped(): void {
+    sources.get(this.shift)?.delete(`${this.patient}/${this.purpose}`);
+    [this.records, this.large, this.scope, this.ended, this.failure, this.loading] = [[], [], null, null, null, true];
+    [this.#mark, this.#hasFirstTypes, this.#hasOpened] = [null, false, false];
+  }
+
+  /** Returns whether this institution wrote a document that is restricted only because nobody has released it. */
+  canRelease(record: SourceRecord): boolean {
+    const { resourceType, meta } = record.resource as { resourceType: string; meta?: { security?: unknown[] } };
+    const isDocument = ["DocumentReference", "DiagnosticReport", "Composition", "Communication", "Media"].includes(resourceType);
+    return isDocument && record.source === this.shift.institution && record.categories.length > 0 && !meta?.security?.length;
+  }
+
+  /**
+   * Records a new version of a document and its files with the confidentiality label N (normal).
+   *
+   * It returns whether that version has reached the chart. The classifier keeps it restricted if it finds a sensitive topic.
+   */
+  async release(record: SourceRecord): Promise<boolean> {
+    const content = JSON.stringify(record.resource);
+    const files = this.records.filter((one) => one.resource.resourceType === "Binary" && one.source === record.source &&
+      one.categories.length > 0 && content.includes(`"Binary/${String(one.resource.id)}"`));
+    const headers = { ...this.#headers, "Content-Type": "application/merge-patch+json" };
+    for (const { resource } of [...files, record]) {
+      await this.shift.fhir.ask("PATCH", `${resource.resourceType}/${String(resource.id)}`, { resource: { meta: { security: [RELEASED] } }, headers });
+    }
+    for (let attempt = 0; attempt < RELEASE_ATTEMPTS; attempt++) {
+      if (this.releasedVersion(record)) return true;
+      await pause(RELEASE_PAUSE_MS);
+    }
+    return false;
+  }
+
+  /** Returns the labelled version of a document. An unconfirmed version has its own ID, and stands next to the confirmed one. */
+  releasedVersion(record: SourceRecord): SourceRecord | undefined {
+    const content = ({ resource }: SourceRecord) => JSON.stringify({ ...resource, id: undefined, meta: undefined });
+    const isLabelled = ({ resource }: SourceRecord) => Boolean((resource.meta as { security?: unknown[] } | undefined)?.security?.length);
+    return this.records.find((one) => one.source === record.source && one.resource.resourceType === record.resource.resourceType &&
+      isLabelled(one) && (one.resource.id === record.resource.id || content(one) === content(record)));
+  }
+}
+
+const nextPage = (bundle: Bundle): string => bundle.link?.find((link) => link.relation === "next")?.url ?? "";
+
+/** Returns null for the Patient that the endpoint invents if the chart has none. */
+function recordOf(resource: Resource, fullUrl: string, sensitive: ReadonlySet<string>): SourceRecord | null {
+  const origin = resource.meta?.extension?.find((extension) => extension.url === ORIGIN)?.extension ?? [];
+  const recordId = origin.find((extension) => extension.url === "record")?.valueString;
+  if (!recordId) return null;
+  return {
+    resource, recordId, fullUrl,
+    source: origin.find((extension) => extension.url === "author")?.valueIdentifier?.value ?? "",
+    recordedMs: Date.parse(resource.meta?.lastUpdated ?? "") || 0,
+    confirmed: !resource.meta?.tag?.some((tag) => tag.system === "urn:consilium:written" && tag.code === "unconfirmed"),
+    categories: sensitive.has(recordId) ? ["restricted"] : [],
+    mediaType: "application/fhir+json",
+    isFhir: true,
+  };
+}
+
+const sources = new WeakMap<Shift, Map<string, ClinicianSource>>();
+
+/** Returns a patient's chart for a clinician. It forgets its records a few seconds after its last subscriber has left. */
+export function clinicianSource(shift: Shift, patient: string, purpose = "TREAT"): ClinicianSource {
+  const open = sources.get(shift) ?? new Map<string, ClinicianSource>();
+  sources.set(shift, open);
+  const key = `${patient}/${purpose}`;
+  const source = open.get(key) ?? new ClinicianSource(shift, patient, purpose);
+  open.set(key, source);
+  return source;
+}

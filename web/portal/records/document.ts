@@ -1,0 +1,51 @@
+// <cs-document .source .entry> shows all files of a chart entry in the page. If the reader's institution wrote a restricted
+// document, it also offers to release it.
+
+import { html, nothing } from "lit";
+import { fromBase64 } from "../../client/base64.js";
+import type { Attachment, Entry } from "../../clinical/index.ts";
+import { t } from "../parts/language.js";
+import "./documents/file-view.ts";
+import type { DocumentFile } from "./documents/file-view.ts";
+import "./release.ts";
+import { SourceElement } from "./source-element.ts";
+import type { SourceRecord } from "./source.ts";
+
+/** A file, or the reason why the record does not contain it. */
+type Content = DocumentFile | { title: string; problem: "elsewhere" | "invalid" | "missing"; url: string };
+
+class DocumentElement extends SourceElement {
+  static override properties = { entry: { attribute: false } };
+
+  declare entry: Entry<SourceRecord>;
+  #key = "";
+  #contents: Content[] = [];
+
+  override willUpdate(): void {
+    // A live update rebuilds the entry. The files must stay the same objects, or the reader would lose their place.
+    const { record, attachments } = this.entry;
+    const key = [record.recordId, ...attachments.map((one) => `${one.recordId}/${one.data?.length}`)].join();
+    if (key === this.#key) return;
+    this.#key = key;
+    this.#contents = record.isFhir ? attachments.map((one) => this.#contentOf(one)) : [{ title: "", contentType: record.mediaType, bytes: record.original! }];
+  }
+
+  #contentOf({ title, contentType, data, url = "", recordId }: Attachment): Content {
+    const file = this.source.records.find((one) => one.recordId === recordId && !one.isFhir);
+    if (file?.original) return { title, contentType: contentType || file.mediaType, bytes: file.original };
+    if (data === undefined) return { title, url, problem: /^(https?|ftp|file):/i.test(url) ? "elsewhere" : "missing" };
+    try {
+      return { title, contentType, bytes: fromBase64(data.replace(/\s+/g, "")) };
+    } catch {
+      return { title, url, problem: "invalid" };
+    }
+  }
+
+  override render() {
+    return html`<cs-release .source=${this.source} .record=${this.entry.record}></cs-release>
+      ${this.#contents.map((content) => ("bytes" in content ? html`<cs-file-view .file=${content}></cs-file-view>` : html`
+        ${content.title ? html`<p class="file-title" dir="auto">${content.title}</p>` : nothing}
+        <p class="file-notice">${t(`document.${content.problem}`, { url: content.url })}</p>`))}`;
+  }
+}
+customElements.define("cs-document", DocumentElement);

@@ -1,0 +1,122 @@
+// Lists the records that a wallet may read of one patient, and decrypts those that the page does not have yet, newest first.
+// It requests nothing outside the reader's scope, so the patient's access log shows no refusal.
+
+import { readChart } from "../../client/chart-reading.js";
+import { type Line, chartOf, standing } from "../../client/chart.js";
+import { stands } from "../../client/consents.js";
+import { CLASSES, classesOf } from "../../client/enrolment.js";
+import { LARGE, fetchRecords, request } from "../../client/reading.js";
+import { Refused } from "../../client/refused.js";
+import { pause } from "../../client/rpc.js";
+import type { Session } from "../../client/session.js";
+import { serve, sessionOf } from "../parts/work.js";
+import type { LargeRecord, RecordHeader, Scope } from "../records/source.ts";
+
+export type WorkerReport =
+  | { kind: "index"; records: (LargeRecord & { bundleId: string })[]; scope: Scope; untilMs: number | null }
+  | { kind: "progress"; count: number }
+  | { kind: "records"; opened: Opened[]; large: string[]; failure: { code: string; detail: string } | null };
+
+interface Opened {
+  record: string;
+  header: RecordHeader;
+  payload: Uint8Array;
+}
+
+interface Fetched {
+  opened: Opened[];
+  withheld: { record: string; refusal: Refused }[];
+}
+
+/** The compartments that the reader may read, with their categories, and when that permission expires. */
+interface Permission {
+  categories: Record<string, string>;
+  untilMs: number | null;
+}
+
+const GENERAL = "general";
+const SENSITIVE_CATEGORIES = CLASSES.length - 1;
+/** The most records that one access request can name. */
+const NAMED_RECORDS_MAX = 256;
+/** A custodian reports this while it is still copying a new record from its author. */
+const NOT_COPIED = "vault.unknown";
+const WAIT_ATTEMPTS = 40;
+const WAIT_PAUSE_MS = 250;
+
+serve(async ({ patient, shared, known, height, ...wallet }, report: (report: WorkerReport) => void) => {
+  const session = await sessionOf(wallet);
+  await waitForHeight(session, patient, height);
+  const [lines, { categories, untilMs }] = await Promise.all([chartOf(session, patient), permission(session, patient, shared)]);
+  const byId = new Map(lines.map((line) => [line.record, line]));
+  const readable = standing(lines, categories);
+  report({ kind: "index", records: readable.map((record) => describe(byId.get(record)!, categories)), scope: scopeOf(categories), untilMs });
+
+  const loaded = new Set<string>(known);
+  const wanted = readable.filter((record) => !loaded.has(record));
+  const told = ({ opened, withheld }: Fetched) => {
+    const large = withheld.filter(({ refusal }) => refusal.code === LARGE).map(({ record }) => record);
+    const failure = withheld.find(({ refusal }) => refusal.code !== LARGE)?.refusal;
+    report({ kind: "records", opened, large, failure: failure ? { code: failure.code, detail: failure.detail } : null });
+  };
+  const progress = (count: number) => report({ kind: "progress", count });
+  // A link and an update name their records, so the access log shows exactly how many were read.
+  if (!shared && (loaded.size === 0 || wanted.length > NAMED_RECORDS_MAX)) return readChart(session, lines, wanted, { progress, told });
+  for (let start = 0; start < wanted.length; start += NAMED_RECORDS_MAX) {
+    told(await readNamed(session, wanted.slice(start, start + NAMED_RECORDS_MAX), (count) => progress(start + count)));
+  }
+});
+
+/** Waits until the certified state includes an event's block. */
+async function waitForHeight(session: Session, patient: string, height: number): Promise<void> {
+  for (let attempt = 0; height > 0 && (await session.stateAt("identity", patient)).height < height; attempt++) {
+    if (attempt === WAIT_ATTEMPTS) throw new Refused("rpc.behind", `block ${height} is not certified yet`);
+    await pause(WAIT_PAUSE_MS);
+  }
+}
+
+/** Reads records under one access decision, and waits for custodians that are still copying them. */
+async function readNamed(session: Session, records: string[], progress: (count: number) => void): Promise<Fetched> {
+  const asked = await request(session, { records });
+  for (let attempt = 0; ; attempt++) {
+    const fetched: Fetched = await fetchRecords(session, asked, progress);
+    if (attempt === WAIT_ATTEMPTS || !fetched.withheld.some(({ refusal }) => refusal.code === NOT_COPIED)) return fetched;
+    await pause(WAIT_PAUSE_MS);
+  }
+}
+
+async function permission(session: Session, patient: string, shared?: Record<string, string>): Promise<Permission> {
+  if (patient === session.identity) return { categories: await classesOf(session), untilMs: null };
+  if (shared) return { categories: (await hasConsent(session, patient)) ? shared : {}, untilMs: null };
+  // A guardian reads the general records. Other representatives read nothing.
+  const { value: account, timeMs } = await session.stateAt("account", patient);
+  const representatives: { identity: string; capacity: string; not_after: number }[] = account?.representatives ?? [];
+  const guardian = representatives.find((one) => one.identity === session.identity && one.capacity === "guardian" && timeMs < one.not_after);
+  if (!guardian) return { categories: {}, untilMs: null };
+  const compartments: string[] = (await session.state("patient", patient))?.compartments ?? [];
+  const entries = await Promise.all(compartments.map((compartment) => session.state("compartment", compartment)));
+  const general = compartments.filter((_, at) => entries[at].general);
+  return { categories: Object.fromEntries(general.map((compartment) => [compartment, GENERAL])), untilMs: Number(guardian.not_after) };
+}
+
+async function hasConsent(session: Session, patient: string): Promise<boolean> {
+  const consents: string[] = (await session.state("grants", patient, session.identity))?.consents ?? [];
+  const valid = await Promise.all(consents.map(async (consent) => stands(session, await session.state("consent", consent))));
+  return valid.includes(true);
+}
+
+function scopeOf(categories: Record<string, string>): Scope {
+  const permitted = Object.values(categories);
+  const sensitive = permitted.filter((category) => category !== GENERAL).length;
+  return {
+    general: permitted.includes(GENERAL) ? "all" : "none",
+    sensitive: sensitive === SENSITIVE_CATEGORIES ? "all" : sensitive > 0 ? "some" : "none",
+  };
+}
+
+function describe(line: Line, categories: Record<string, string>): LargeRecord & { bundleId: string } {
+  const sensitive = [line.compartment, ...line.also].map((compartment) => categories[compartment]).filter((category) => category !== GENERAL);
+  // An author who cannot tell the patient's compartments apart files a record under all of them. That names no category.
+  const isUnsorted = sensitive.length === SENSITIVE_CATEGORIES;
+  return { recordId: line.record, source: line.author, recordedMs: line.recordedMs, bundleId: line.bundle, confirmed: line.part === 0,
+    categories: isUnsorted ? ["restricted"] : sensitive };
+}
