@@ -3,16 +3,21 @@
 //   const chart = buildChart(records, { locale: "en-GB", audience: "patient" });
 //   for (const item of chart.medications.current) console.log(item.title, item.value, item.date.day);
 
-import type { Chart, ChartRecord, DisplayOptions, Entry } from "./types.ts";
+import { buildChart } from "./chart.ts";
+import { nameText, rankNames } from "./datatypes.ts";
+import { object } from "./elements.ts";
+import type { DisplayOptions, Entry } from "./types.ts";
 
+export { buildChart };
 export { parseFhir, stringifyFhir } from "./json.ts";
 export type * from "./types.ts";
 
-/** Describes and reconciles the records that a reader may see. It does not throw, whatever the resources contain. */
-export declare function buildChart<R extends ChartRecord>(records: readonly R[], options: DisplayOptions): Chart<R>;
-
 /** Describes one resource without a chart. Only references to contained resources resolve. */
-export declare function describeResource(resource: unknown, options: DisplayOptions): Entry;
+export function describeResource(resource: unknown, options: DisplayOptions): Entry {
+  return buildChart([{ resource, recordId: "", source: "", recordedMs: 0, confirmed: true }], options).entries[0];
+}
 
 /** Returns the current name of a Patient, Practitioner or RelatedPerson, or "". */
-export declare function personName(resource: unknown): string;
+export function personName(resource: unknown): string {
+  return nameText(rankNames(object(resource).name, Date.now())[0]);
+}

@@ -22,7 +22,7 @@ export interface ChartRecord {
 export interface DisplayOptions {
   /** A BCP 47 tag such as "en-GB" or "de". Texts exist in English and German, and other languages get English. */
   locale: string;
-  /** An IANA time zone for times of day. The default is the device's zone. */
+  /** The reader's IANA time zone. The default is the device's zone. A time that was recorded with another offset than UTC keeps it. */
   timeZone?: string;
   /** The present, which decides ages, ended periods and upcoming appointments. The default is the device's clock. */
   nowMs?: number;

@@ -1,0 +1,42 @@
+// Collects the files of a resource, including narrative that the structured data does not repeat.
+
+import { list, object, objects, select, text, type Json } from "./elements.ts";
+import { isContained, typeOf, type Located } from "./references.ts";
+import type { Context } from "./titles.ts";
+import type { Attachment } from "./types.ts";
+
+const PATHS = ["content.attachment", "presentedForm", "photo", "sourceAttachment", "payload.contentAttachment"];
+const SECTION_DEPTH_MAX = 12;
+
+/** Returns the Attachment elements of a resource. */
+export const attachmentElements = (resource: Json): Json[] =>
+  objects(typeOf(resource) === "Media" ? resource.content : PATHS.flatMap((path) => select(resource, path)));
+
+function sectionsHtml(parent: Json, depth: number): string {
+  return depth > SECTION_DEPTH_MAX ? "" : objects(parent.section).map((section) => {
+    const heading = text(section.title).replaceAll("&", "&amp;").replaceAll("<", "&lt;");
+    return `<h2>${heading}</h2>${text(object(section.text).div)}${sectionsHtml(section, depth + 1)}`;
+  }).join("");
+}
+
+const base64 = (content: string) => btoa(Array.from(new TextEncoder().encode(content), (byte) => String.fromCharCode(byte)).join(""));
+
+export function attachmentsOf(context: Context, { record, resource }: Located, isNamed: boolean): Attachment[] {
+  const elements = typeOf(resource) === "Binary" && text(resource.data) ? [resource] : attachmentElements(resource);
+  const files = elements.map((element): Attachment => {
+    const target = context.references.resolve(record, element.url);
+    const binary = target && typeOf(target.resource) === "Binary" ? target.resource : {};
+    const [data, url] = [text(element.data) || text(binary.data), text(element.url)];
+    return {
+      title: text(element.title),
+      contentType: text(element.contentType) || text(binary.contentType),
+      ...(data && { data }),
+      ...(url && { url }),
+      ...(target && !isContained(target) && { recordId: target.record.recordId }),
+    };
+  });
+  const narrative = object(resource.text);
+  const addsContent = list(resource.section).length || !isNamed || narrative.status === "additional" || narrative.status === "extensions";
+  const html = addsContent ? text(narrative.div) + sectionsHtml(resource, 0) : "";
+  return html ? [...files, { title: context.language.phrase("narrative"), contentType: "text/html; charset=utf-8", data: base64(html) }] : files;
+}

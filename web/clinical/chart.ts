@@ -1,0 +1,97 @@
+// A chart that describes its records, and builds its lists, on first use.
+
+import { attachmentElements } from "./attachments.ts";
+import { BANNER_TYPES, buildBanner } from "./banner.ts";
+import { Calendar } from "./calendar.ts";
+import { describe, memberReferences, type Described } from "./describe.ts";
+import { fold, object, objects } from "./elements.ts";
+import { Language } from "./language.ts";
+import { reconcileAllergies, reconcileImmunizations, reconcileProblems } from "./lists.ts";
+import { reconcileMedications } from "./medications.ts";
+import { dateOf, hasCode, newestFirst } from "./reconcile.ts";
+import { isContained, locate, References, typeOf } from "./references.ts";
+import { categoryOf } from "./resource-types.ts";
+import { buildSeries } from "./series.ts";
+import { standingOf } from "./status.ts";
+import type { Context } from "./titles.ts";
+import type { Category, Chart, ChartRecord, DisplayOptions, Entry } from "./types.ts";
+
+const MEDICATION_TYPES = ["MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration"];
+
+function lazy<T>(compute: () => T): () => T {
+  let cached: { value: T } | undefined;
+  return () => (cached ??= { value: compute() }).value;
+}
+
+/** Returns the records that another entry shows. Each has an ancestor that is not nested, so a cycle hides nothing. */
+function findNested(context: Context, records: readonly ChartRecord[]): Set<ChartRecord> {
+  const children = new Map(records.map((record) => {
+    const resource = object(record.resource);
+    const resolve = (references: unknown[], type: string) => references.flatMap((reference) => {
+      const target = context.references.resolve(record, reference);
+      return target && !isContained(target) && typeOf(target.resource) === type && target.record.confirmed === record.confirmed ? [target.record] : [];
+    });
+    const shown = [...resolve(memberReferences(resource), "Observation"), ...resolve([resource.medicationReference], "Medication"),
+      ...resolve(attachmentElements(resource).map(({ url }) => url), "Binary")];
+    return [record, shown.length && standingOf(context, locate(record)).voided ? [] : shown];
+  }));
+  const referenced = new Set([...children.values()].flat());
+  const nested = new Set(records.filter((record) => !referenced.has(record)).flatMap((root) => children.get(root) ?? []));
+  for (const record of nested) for (const child of children.get(record) ?? []) nested.add(child);
+  return nested;
+}
+
+/** Describes and reconciles the records that a reader may see. Malformed resources cause no exception. */
+export function buildChart<R extends ChartRecord>(given: readonly R[], options: DisplayOptions): Chart<R> {
+  const records = [...given];
+  const language = new Language(options);
+  const context: Context = { language, calendar: new Calendar(language, options), references: new References(records) };
+  const nested = lazy(() => findNested(context, records));
+  const cache = new Map<R, Described<R>>();
+  const described = (record: R) => {
+    let item = cache.get(record);
+    if (!item) {
+      cache.set(record, item = describe(context, locate(record)));
+      item.entry.nested = nested().has(record);
+    }
+    return item;
+  };
+  const ofType = (...types: string[]) => records.filter((record) => types.includes(typeOf(record.resource))).map(described);
+  const containedObservations = () => records.flatMap((record) => objects(object(record.resource).contained)
+    .filter((resource) => typeOf(resource) === "Observation" && typeOf(record.resource) !== "FamilyMemberHistory" && !described(record).entry.voided)
+    .map((resource) => describe(context, { record, resource }, false)));
+  const isUpcoming = (item: Described) => {
+    const end = context.calendar.date(item.resource.end) ?? item.entry.date;
+    return !hasCode(item, "cancelled", "noshow", "fulfilled", "entered-in-error") && end !== null && !context.calendar.hasPassed(end);
+  };
+
+  const byId = lazy(() => new Map(records.map((record) => [record.recordId, record])));
+  const entries = lazy(() => records.map(described).sort(newestFirst).map(({ entry }) => entry));
+  const banner = lazy(() => buildBanner(context, ofType(...BANNER_TYPES)));
+  const medications = lazy(() => reconcileMedications(context, ofType(...MEDICATION_TYPES)));
+  const allergies = lazy(() => reconcileAllergies(context, ofType("AllergyIntolerance")));
+  const problems = lazy(() => reconcileProblems(context, ofType("Condition")));
+  const immunizations = lazy(() => reconcileImmunizations(context, ofType("Immunization")));
+  const upcoming = lazy(() => ofType("Appointment").filter(isUpcoming).sort((a, b) => dateOf(a).ms - dateOf(b).ms).map(({ entry }) => entry));
+  const series = lazy(() => buildSeries(context, [...ofType("Observation"), ...containedObservations()]));
+  return {
+    get entries() { return entries(); },
+    get banner() { return banner(); },
+    get medications() { return medications(); },
+    get allergies() { return allergies(); },
+    get problems() { return problems(); },
+    get immunizations() { return immunizations(); },
+    get upcoming() { return upcoming(); },
+    get series() { return series(); },
+    entry(recordId: string): Entry<R> | undefined {
+      const record = byId().get(recordId);
+      return record && described(record).entry;
+    },
+    category: (category: Category) => records.filter((record) => categoryOf(object(record.resource)) === category).map(described).sort(newestFirst).map(({ entry }) => entry),
+    search(query: string) {
+      const words = fold(query).split(" ");
+      return entries().filter(({ searchText }) => words.every((word) => searchText.includes(word)));
+    },
+    categoryLabel: (category: Category) => language.kind(category),
+  };
+}

@@ -1,0 +1,193 @@
+// Describes one resource: its title, value, warnings, facts, results and attachments.
+
+import { attachmentsOf } from "./attachments.ts";
+import { conceptText, qualified, quantityText, recordedName } from "./datatypes.ts";
+import { dosageSteps } from "./dosage.ts";
+import { choiceKey, codes, distinct, fold, join, list, object, objects, select, text, type Json } from "./elements.ts";
+import { FactWriter, findExtensions } from "./facts.ts";
+import { capitalize } from "./language.ts";
+import { reactionsOf, reactionsText, SEVERE } from "./reactions.ts";
+import { isContained, typeOf, type Located } from "./references.ts";
+import { categoryOf, ruleOf } from "./resource-types.ts";
+import { bloodPressure, measure, type Measurement } from "./results.ts";
+import { sortWarnings, standingOf, STATUS_ELEMENTS, type Standing } from "./status.ts";
+import { ELEMENTS } from "./texts/labels.ts";
+import { referenceTitle, titleOf, type Context, type Title } from "./titles.ts";
+import type { ChartRecord, Entry, Fact, Interpretation, ResultRow, Warning } from "./types.ts";
+
+/** An entry with the intermediate results that lists and series need. */
+export interface Described<R extends ChartRecord = ChartRecord> {
+  entry: Entry<R>;
+  resource: Json;
+  title: Title;
+  standing: Standing;
+  /** The value of an observation, followed by its components. */
+  measurements: Measurement[];
+}
+
+/** Elements that every entry shows elsewhere, or that only identify the resource or its patient. */
+const COMMON = ["resourceType", "meta", "language", "text", "contained", "implicitRules", "identifier", "subject", "patient", "beneficiary", "encounter",
+  "doNotPerform", "dosage", "dosageInstruction", "presentedForm", "photo", "sourceAttachment"];
+const SHOWN_ELSEWHERE: Record<string, string[]> = {
+  Observation: ["component", "hasMember", "referenceRange", "interpretation", "dataAbsentReason"],
+  DiagnosticReport: ["result"],
+  DocumentReference: ["content"],
+  Media: ["content"],
+  Binary: ["data", "contentType"],
+};
+/** Without a name, a record of these types cannot be acted on. */
+const NEEDS_NAME = /^(Medication\w*|AllergyIntolerance|Condition|Immunization|Observation|Flag|DeviceUseStatement)$/;
+
+export const memberReferences = (resource: Json): unknown[] =>
+  list(typeOf(resource) === "DiagnosticReport" ? resource.result : typeOf(resource) === "Observation" ? resource.hasMember : []);
+
+function familyConditions(context: Context, writer: FactWriter, resource: Json): string {
+  return join(objects(resource.condition).map((condition) => {
+    const onset = writer.member(condition, choiceKey(condition, "onset"), "condition.");
+    const label = (name: string) => context.language.word(ELEMENTS, name);
+    return qualified(conceptText(context, condition.code), onset && `${label("onset")}: ${onset}`, conceptText(context, condition.outcome),
+      condition.contributedToDeath === true ? label("contributedToDeath") : "");
+  }));
+}
+
+function billedAmounts(context: Context, resource: Json): string {
+  const totals = objects(resource.total ?? resource.totalGross ?? resource.totalNet);
+  const paid = quantityText(context, object(resource.payment).amount);
+  return join([
+    ...totals.map((total) => quantityText(context, total) || qualified(quantityText(context, total.amount), conceptText(context, total.category))),
+    paid && context.language.phrase("paid", { amount: paid }),
+  ]);
+}
+
+/** Returns what belongs next to the title of a resource other than an observation. */
+function headline(context: Context, writer: FactWriter, resource: Json): string {
+  const type = typeOf(resource);
+  if (type === "AllergyIntolerance") return reactionsText(context, [resource]);
+  if (type === "FamilyMemberHistory") return familyConditions(context, writer, resource);
+  if (type === "Condition") return join([writer.member(resource, "severity"), writer.member(resource, "bodySite")]);
+  if (ruleOf(resource).category === "billing") return billedAmounts(context, resource);
+  return writer.dosage(dosageSteps(resource));
+}
+
+function flagWarnings(interpretation: Interpretation | null, subject = ""): Warning[] {
+  if (interpretation?.level !== "critical" && interpretation?.level !== "abnormal") return [];
+  const message = subject ? join([subject, interpretation.text], ": ") : capitalize(interpretation.text);
+  return [{ code: "result", severity: interpretation.level === "critical" ? "critical" : "warning", text: message }];
+}
+
+function riskWarnings(context: Context, resource: Json): Warning[] {
+  if (typeOf(resource) !== "AllergyIntolerance") return [];
+  const key = resource.criticality === "high" ? "warning.highRisk" : reactionsOf(context, [resource])[0]?.rank >= SEVERE ? "warning.severeReaction" : null;
+  return key ? [{ code: "high-risk", severity: "critical", text: context.language.phrase(key) }] : [];
+}
+
+/** Returns the rows of a panel's members, with nested panels flattened. A member that occurs twice has one row. */
+function memberRows(context: Context, panel: Located): { rows: ResultRow[]; isMissing: boolean } {
+  const rows: ResultRow[] = [];
+  const seen = new Set([panel.resource]);
+  const membersOf = (parent: Located) => memberReferences(parent.resource).map((reference) => ({ parent, reference })).reverse();
+  let pending = membersOf(panel);
+  let isMissing = false;
+  for (let next = pending.pop(); next; next = pending.pop()) {
+    const member = context.references.resolve(next.parent.record, next.reference);
+    if (!member) {
+      isMissing = true;
+      const title = text(object(next.reference).display) || context.language.kind("Observation");
+      rows.push({ recordId: panel.record.recordId, title, value: context.language.phrase("unavailable"), referenceRange: "", interpretation: null, voided: false, warnings: [] });
+    } else if (!seen.has(member.resource)) {
+      seen.add(member.resource);
+      const { recordId, title, value, referenceRange, interpretation, voided, warnings, results } = describe(context, member, false).entry;
+      const others = warnings.filter(({ code }) => code !== "result");
+      const isHeading = !value && !interpretation && !others.length && (results.length > 0 || memberReferences(member.resource).length > 0);
+      if (!isHeading) rows.push({ recordId, title, value, referenceRange, interpretation, voided, warnings: others });
+      for (const row of results) rows.push(row);
+      pending = pending.concat(membersOf(member));
+    }
+  }
+  return { rows, isMissing };
+}
+
+/** Returns the facts and warnings of the Medication to which an order refers, since its strength and form belong to the dose. */
+function referencedMedication(context: Context, { record, resource }: Located): { facts: Fact[]; warnings: Warning[] } {
+  const target = context.references.resolve(record, resource.medicationReference);
+  if (!target || typeOf(target.resource) !== "Medication") return { facts: [], warnings: [] };
+  const { entry } = describe(context, { record: target.record, resource: { ...target.resource, medicationReference: null } }, false);
+  const warnings = entry.warnings.map((warning): Warning => (["status", "entered-in-error"].includes(warning.code)
+    ? { ...warning, code: "status", text: context.language.phrase("warning.medication", { status: warning.text }) } : warning));
+  return { facts: entry.facts.filter(({ key }) => ["form", "ingredient"].includes(key)), warnings };
+}
+
+function factsOf(context: Context, writer: FactWriter, located: Located, title: Title): Fact[] {
+  const { language } = context;
+  const { record, resource } = located;
+  const type = typeOf(resource);
+  const skipped = new Set([...COMMON, ...STATUS_ELEMENTS, title.element, ...(Object.hasOwn(SHOWN_ELSEWHERE, type) ? SHOWN_ELSEWHERE[type] : [])]);
+  if (type === "Observation") skipped.add(choiceKey(resource, "value"));
+  if (object(resource.context).reference) skipped.add("context");
+  const facts = writer.facts(resource, skipped);
+  const original = title.element === "code" ? recordedName(resource.code) : "";
+  if (original && original !== title.text) facts.push({ key: "code", label: language.phrase("recordedName"), text: original });
+  if (record.prescription?.note && !isContained(located)) facts.unshift({ key: "prescription", label: language.kind("MedicationRequest"), text: record.prescription.note });
+  return facts;
+}
+
+/** Describes a resource. If `withMembers` is false, the results leave out the members of a panel. */
+export function describe<R extends ChartRecord>(context: Context, located: Located<R>, withMembers = true): Described<R> {
+  const { language, calendar, references } = context;
+  const { record, resource } = located;
+  const type = typeOf(resource);
+  const writer = new FactWriter(context, located);
+  const [title, standing] = [titleOf(context, located), standingOf(context, located)];
+  const measurements = type === "Observation" ? [resource, ...objects(resource.component)].map((holder) => measure(context, writer, holder)) : [];
+  const [own, components] = [measurements.at(0), measurements.slice(1)];
+  const value = own ? own.value || bloodPressure(context, components) : headline(context, writer, resource);
+  const members = withMembers ? memberRows(context, located) : { rows: [], isMissing: false };
+  const results = components.map(({ title: name, value: shown, referenceRange, interpretation }): ResultRow =>
+    ({ recordId: record.recordId, title: name, value: shown, referenceRange, interpretation, voided: standing.voided, warnings: [] })).concat(members.rows);
+  const medication = referencedMedication(context, located);
+  const facts = [...medication.facts, ...factsOf(context, writer, located, title)];
+  const attachments = attachmentsOf(context, located, Boolean(title.text));
+  const { modifiers, hasOthers } = findExtensions(resource);
+  if (hasOthers) writer.omitted.add("extension");
+  const isUnnamed = !title.text && NEEDS_NAME.test(type);
+
+  const notice = (applies: unknown, code: Warning["code"], message: string): Warning[] => (applies ? [{ code, severity: "warning", text: message }] : []);
+  const focus = type === "Observation" ? join(list(resource.focus).map((target) => referenceTitle(context, located, target).text || language.phrase("unavailable"))) : "";
+  const warnings = sortWarnings([
+    ...standing.warnings,
+    ...notice(!record.confirmed, "unconfirmed", language.phrase("warning.unconfirmed")),
+    ...notice(modifiers.length, "modifier", language.phrase("warning.modifier", { names: modifiers.join(", ") })),
+    ...notice(writer.incomplete || isUnnamed, "incomplete", language.phrase("warning.incomplete")),
+    ...notice(members.isMissing, "incomplete", language.phrase("warning.missingResults")),
+    ...notice(focus, "status", language.phrase("warning.focus", { focus })),
+    ...medication.warnings,
+    ...(standing.voided || standing.negated ? [] : [
+      ...riskWarnings(context, resource),
+      ...flagWarnings(own?.interpretation ?? null),
+      ...results.flatMap((row) => (row.voided ? [] : flagWarnings(row.interpretation, join([row.title, row.value], " ")))),
+    ]),
+  ]);
+
+  const date = ruleOf(resource).date.flatMap((path) => select(resource, path)).map((iso) => calendar.date(iso)).find(Boolean) ?? null;
+  const recorded = calendar.instant(record.recordedMs);
+  const typeLabel = language.kind(type);
+  const name = title.text || (isUnnamed ? language.phrase("unnamed", { type: typeLabel }) : typeLabel);
+  const encounter = references.resolve(record, resource.encounter ?? select(resource, "context.encounter")[0] ?? resource.context);
+  const omitted = [...writer.omitted];
+  const searchable = [name, typeLabel, value, date?.day ?? "", ...codes(title.concepts), ...select(title.concepts[0], "coding.display").map(text),
+    ...[...warnings, ...facts].map((part) => part.text), ...results.map((row) => `${row.title} ${row.value}`), ...attachments.map((file) => file.title)];
+  const entry: Entry<R> = {
+    record, recordId: record.recordId, source: record.source, confirmed: record.confirmed,
+    type, typeLabel, category: categoryOf(resource), title: name, value,
+    referenceRange: own?.referenceRange ?? "", interpretation: own?.interpretation ?? null,
+    date, recorded, sortMs: (date ?? recorded).ms,
+    status: standing.status, voided: standing.voided, negated: standing.negated,
+    warnings, facts, results, attachments,
+    encounterId: encounter && !isContained(encounter) ? encounter.record.recordId : "",
+    nested: false,
+    omitted, omittedText: omitted.length ? language.phrase("omitted", { elements: omitted.join(", ") }) : "",
+    incomplete: warnings.some(({ code }) => code === "incomplete" || code === "modifier"),
+    searchText: fold(distinct(searchable).join(" ")),
+  };
+  return { entry, resource, title, standing, measurements };
+}

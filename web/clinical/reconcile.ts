@@ -1,0 +1,127 @@
+// The steps that all reconciled lists share: grouping records, building lines, and finding contradictions.
+// `gateway/bulk/summary/reconciliation.py` follows the same rules.
+
+import { isBefore } from "./calendar.ts";
+import { recordedName, type Formats } from "./datatypes.ts";
+import type { Described } from "./describe.ts";
+import { codes, codings, distinct, fold, groupBy, join, lookup, SNOMED, text } from "./elements.ts";
+import { sortWarnings } from "./status.ts";
+import { identityKeys } from "./titles.ts";
+import type { ChartRecord, ClinicalDate, ListItem, ReconciledList, Warning } from "./types.ts";
+
+const IPS_ABSENT = "http://hl7.org/fhir/uv/ips/CodeSystem/absent-unknown-uv-ips";
+/** Codes that assert an absence, with the allergy category that they cover. "all" covers the whole list. */
+const ABSENCES: Record<string, string> = {
+  716186003: "all", 160244002: "all", 787481004: "all", 160245001: "all", 787482006: "all",
+  409137002: "medication", 429625007: "food", 428607008: "environment", 716184000: "latex", 1003774007: "latex",
+  "no-known-allergies": "all", "no-known-medications": "all", "no-known-problems": "all", "no-known-immunizations": "all", "no-known-devices": "all",
+  "no-known-medication-allergies": "medication", "no-known-food-allergies": "food", "no-known-environmental-allergies": "environment",
+};
+/** The same statements as free text. The patterns match whole names, so "No known allergies except latex" remains an allergy. */
+const ABSENCE_NAMES: [RegExp, string][] = [
+  [/^(nka|no (known )?(current )?(allerg(y|ies)|medications?|medicines|problems)|keine (bekannten )?allergien( bekannt)?)\.?$/, "all"],
+  [/^(nkda|no known (drug|medication) allerg(y|ies))\.?$/, "medication"],
+  [/^no known food allerg(y|ies)\.?$/, "food"],
+];
+const NO_INFORMATION = /^(1287211007|no-\w+-info)$/;
+/** These warnings stay on a line if any of its merged records has them. */
+const CARRIED: Warning["code"][] = ["modifier", "incomplete", "high-risk", "status"];
+
+export const dateOf = ({ entry }: Described): ClinicalDate => entry.date ?? entry.recorded;
+export const hasCode = ({ standing }: Described, ...wanted: string[]): boolean => standing.codes.some((code) => wanted.includes(code));
+export const newestFirst = (a: Described, b: Described): number => b.entry.sortMs - a.entry.sortMs || b.entry.record.recordedMs - a.entry.record.recordedMs;
+
+const standardCodes = ({ title }: Described) => codes(codings(title.concepts).filter(({ system }) => system === SNOMED || system === IPS_ABSENT));
+export const saysNothing = (item: Described): boolean => standardCodes(item).some((code) => NO_INFORMATION.test(code));
+
+/** Returns what a statement such as "No known allergy" covers, or "" for any other record. */
+export function absenceScope(item: Described): string {
+  const name = fold(recordedName(item.title.concepts[0]));
+  return standardCodes(item).map((code) => lookup(ABSENCES, code)).find(Boolean) ?? ABSENCE_NAMES.find(([pattern]) => pattern.test(name))?.[1] ?? "";
+}
+
+/** Groups the records that share a code or a name, directly or through other records. It keeps their order. */
+export function groupByIdentity<T extends Described>(items: T[], qualifier: (item: T) => string = () => ""): T[][] {
+  const parents = items.map((_, index) => index);
+  const root = (start: number) => {
+    let index = start;
+    while (parents[index] !== index) index = parents[index] = parents[parents[index]];
+    return index;
+  };
+  const firstWithKey = new Map<string, number>();
+  items.forEach((item, index) => {
+    for (const key of identityKeys(item.title).map((identity) => `${qualifier(item)} ${identity}`)) {
+      parents[root(index)] = root(firstWithKey.get(key) ?? index);
+      firstWithKey.set(key, index);
+    }
+  });
+  return [...groupBy(items.keys(), root).values()].map((indexes) => indexes.map((index) => items[index]));
+}
+
+/** Builds a line that shows the first of `merged`. The title keeps every name, so that a shared code hides nothing. */
+export function lineOf<R extends ChartRecord>(merged: Described<R>[], history: Described<R>[] = merged): ListItem<R> {
+  const [{ entry }] = merged;
+  const names = [...groupBy(merged, (item) => fold(item.entry.title)).values()].map(([item]) => item.entry.title);
+  const first = merged.reduce((oldest, item) => (item.entry.record.recordedMs <= oldest.entry.record.recordedMs ? item : oldest));
+  const carried = merged.flatMap((item) => item.entry.warnings.filter(({ code }) => CARRIED.includes(code)));
+  return {
+    key: first.entry.recordId,
+    title: join(names, " / "),
+    value: entry.value,
+    date: dateOf(merged[0]),
+    source: entry.source,
+    sources: distinct([entry.source, ...history.map((item) => item.entry.source)]),
+    warnings: sortWarnings([...entry.warnings, ...carried]),
+    entry,
+    entries: history.map((item) => item.entry),
+  };
+}
+
+/** Builds the line of something that no longer applies. Only the newest record's warnings count. */
+export const pastLine = <R extends ChartRecord>(group: Described<R>[]): ListItem<R> => ({ ...lineOf(group), warnings: group[0].entry.warnings });
+
+/** Collects the lines of one list. */
+export class ListBuilder<R extends ChartRecord> {
+  readonly list: ReconciledList<R> = { current: [], negated: [], past: [], unconfirmed: [], contradictions: [] };
+  /** The confirmed, valid records that name something, newest first. */
+  readonly records: Described<R>[];
+  readonly #absences: Described<R>[];
+  readonly #formats: Formats;
+
+  constructor(formats: Formats, all: Described<R>[]) {
+    const valid = all.filter((item) => !item.entry.voided && !saysNothing(item)).sort(newestFirst);
+    const confirmed = valid.filter(({ entry }) => entry.confirmed);
+    this.#formats = formats;
+    this.list.unconfirmed = valid.filter(({ entry }) => !entry.confirmed).map((item) => lineOf([item]));
+    this.records = confirmed.filter((item) => !absenceScope(item));
+    this.#absences = confirmed.filter(absenceScope);
+  }
+
+  contradict(sentence: string, ...lines: ListItem<R>[]): void {
+    if (!this.list.contradictions.includes(sentence)) this.list.contradictions.push(sentence);
+    for (const line of lines) line.warnings = sortWarnings([...line.warnings, { code: "contradiction", severity: "warning", text: sentence }]);
+  }
+
+  /** Reports a record that denies what a line lists as current. */
+  dispute(line: ListItem<R>, denial: Described<R>, date = dateOf(denial)): void {
+    this.contradict(this.#formats.language.phrase("conflict.status", { title: line.title, date: date.day, status: denial.entry.status?.text ?? "" }), line);
+  }
+
+  /** Adds the statements of absence, and returns the list. `conflicts` says whether a statement contradicts a current line. */
+  finish(conflicts: (statement: Described<R>, line: ListItem<R>) => boolean = (statement, line) => !isBefore(dateOf(statement), line.date)): ReconciledList<R> {
+    for (const group of groupBy(this.#absences, absenceScope).values()) {
+      const standing = group.filter((item) => !item.standing.ended && !hasCode(item, "refuted", "inactive", "resolved", "stopped"));
+      if (!standing.length) {
+        this.list.past.push(pastLine(group));
+        continue;
+      }
+      const line = lineOf(standing, group);
+      const titles = distinct(this.list.current.filter((current) => conflicts(standing[0], current)).map(({ title }) => title));
+      if (titles.length) {
+        this.contradict(this.#formats.language.phrase("conflict.absent", { date: line.date.day, statement: text(standing[0].entry.title), titles: join(titles) }), line);
+      }
+      this.list.negated.push(line);
+    }
+    return this.list;
+  }
+}

@@ -1,0 +1,111 @@
+// Describes the values of observations with their reference ranges and flags.
+
+import type { Observation, ObservationReferenceRange, Quantity } from "fhir/r4.js";
+import { conceptText, magnitude, qualified, quantityText, rangeText, recordedName, unitText, type Formats } from "./datatypes.ts";
+import { choiceKey, codes, codings, distinct, fold, isPresent, join, list, loincCode, lookup, object, objects, text, type Json } from "./elements.ts";
+import type { FactWriter } from "./facts.ts";
+import { INTERPRETATIONS } from "./texts/codes.ts";
+import { ELEMENTS } from "./texts/labels.ts";
+import { testName } from "./titles.ts";
+import type { Interpretation } from "./types.ts";
+
+/** The value of an observation or of one of its components. */
+export interface Measurement {
+  code: unknown;
+  title: string;
+  /** The value, or the reason for its absence. */
+  value: string;
+  hasValue: boolean;
+  quantity: Json;
+  referenceRange: string;
+  /** The reference range that certainly applies, or an empty object. */
+  limits: Json;
+  interpretation: Interpretation | null;
+}
+
+export const SYSTOLIC = "8480-6";
+export const DIASTOLIC = "8462-4";
+
+const LEVELS: [Interpretation["level"], string[]][] = [
+  ["critical", ["HH", "LL", "AA"]],
+  ["abnormal", ["H", "L", "A", "HU", "H>", "LU", "L<", "HX", "LX", "EX", ">", "<", "POS", "DET", "RR", "WR", "R", "NS", "UNE"]],
+  ["other", []],
+  ["normal", ["N", "NEG", "ND", "NR", "S", "EXP"]],
+];
+/** Flags that sources send as plain text. */
+const FLAG_NAMES: Record<string, string> = {
+  high: "H", low: "L", normal: "N", abnormal: "A", critical: "AA", panic: "AA", "critical high": "HH", "critically high": "HH", "critical low": "LL",
+  "critically low": "LL", hh: "HH", ll: "LL", h: "H", l: "L",
+};
+
+export const unitCode = (quantity: unknown): string => text(object<Quantity>(quantity).code) || text(object<Quantity>(quantity).unit);
+const levelRank = ({ level }: Interpretation) => LEVELS.findIndex(([name]) => name === level);
+
+function recordedFlag(formats: Formats, concept: unknown): Interpretation {
+  const standard = codings(concept).filter(({ system }) => !system || /ObservationInterpretation|v2[-/]0078/.test(text(system)));
+  const code = codes(standard)[0] ?? lookup(FLAG_NAMES, fold(recordedName(concept))) ?? "";
+  const level = LEVELS.find(([, members]) => members.includes(code))?.[0] ?? "other";
+  const direction = level === "other" ? null : /^[H>]/.test(code) ? "high" : /^[L<]/.test(code) ? "low" : null;
+  const [name, written] = [formats.language.word(INTERPRETATIONS, code), text(object(concept).text)];
+  const isRestated = written === code || lookup(FLAG_NAMES, fold(written)) || fold(written) === name;
+  return { level, direction, code, text: name ? qualified(name, isRestated ? "" : written) : conceptText(formats, concept), derived: false };
+}
+
+/** Compares a value with its range. It concludes nothing if the units differ, or if a comparator leaves the answer open. */
+function derivedFlag({ language }: Formats, quantity: Json, limits: Json): Interpretation | null {
+  const [value, comparator] = [magnitude(quantity), text(quantity.comparator)];
+  const limit = (bound: unknown) => (!unitCode(bound) || unitCode(bound) === unitCode(quantity) || unitText(bound) === unitText(quantity) ? magnitude(bound) : null);
+  const [low, high] = [limit(limits.low), limit(limits.high)];
+  if (value === null) return null;
+  const isHigh = high !== null && (comparator === ">" ? value >= high : ["", ">="].includes(comparator) && value > high);
+  const isLow = low !== null && (comparator === "<" ? value <= low : ["", "<="].includes(comparator) && value < low);
+  if (!isHigh && !isLow) return null;
+  return { level: "abnormal", direction: isHigh ? "high" : "low", code: "", text: language.phrase(isHigh ? "aboveRange" : "belowRange"), derived: true };
+}
+
+function referenceRangeText(formats: Formats, writer: FactWriter, value: Json): string {
+  const range = object<ObservationReferenceRange>(value);
+  const [limits, written, age] = [rangeText(formats, range), text(range.text), rangeText(formats, range.age)];
+  const main = limits || written || (range.low || range.high ? writer.unreadable() : "");
+  // A text that only repeats the numbers adds nothing.
+  const addsWords = limits && /\p{L}/u.test(written.replaceAll(unitText(range.low ?? range.high), ""));
+  return qualified(main, addsWords ? written : "", isNormalRange(range) ? "" : conceptText(formats, range.type),
+    ...list(range.appliesTo).map((group) => conceptText(formats, group)), age && `${formats.language.word(ELEMENTS, "age")} ${age}`);
+}
+
+const isNormalRange = (range: Json) => !range.type || codes(range.type).includes("normal");
+
+/** Describes the value[x] of an observation or component. */
+export function measure(formats: Formats, writer: FactWriter, value: Json): Measurement {
+  const holder = object<Observation>(value);
+  const key = choiceKey(holder, "value");
+  const hasValue = Boolean(key) && !(key === "valueQuantity" && !isPresent(object(holder[key]).value));
+  const reason = conceptText(formats, holder.dataAbsentReason);
+  const quantity = isPresent(holder.valueInteger) ? { value: holder.valueInteger } : object(holder.valueQuantity);
+  const ranges = objects(holder.referenceRange);
+  const normal = ranges.filter(isNormalRange);
+  const limits = normal.length === 1 && !normal[0].appliesTo && !normal[0].age ? normal[0] : {};
+  const flags = list(holder.interpretation).map((concept) => recordedFlag(formats, concept)).filter((flag) => flag.text).sort((a, b) => levelRank(a) - levelRank(b));
+  const derived = flags.every(({ level }) => level === "other") ? derivedFlag(formats, quantity, limits) : null;
+  const all = derived ? [derived, ...flags] : flags;
+  return {
+    code: holder.code,
+    title: testName(formats, holder.code),
+    value: hasValue ? writer.member(holder, key) || writer.unreadable() : key || reason ? qualified(formats.language.phrase("noValue"), reason) : "",
+    hasValue,
+    quantity,
+    referenceRange: join(ranges.map((range) => referenceRangeText(formats, writer, range)), "; "),
+    limits,
+    interpretation: all.length ? { ...all[0], text: join(distinct(all.map((flag) => flag.text))) } : null,
+  };
+}
+
+/** Returns the systolic and diastolic components as one value, or "". */
+export function bloodPressure(formats: Formats, components: Measurement[]): string {
+  const [upper, lower] = [SYSTOLIC, DIASTOLIC].map((code) => components.filter((component) => loincCode(component.code) === code));
+  if (upper.length !== 1 || lower.length !== 1 || unitText(upper[0].quantity) !== unitText(lower[0].quantity)) return "";
+  const [systolic, diastolic] = [quantityText(formats, upper[0].quantity, ""), quantityText(formats, lower[0].quantity)];
+  if (!systolic || !diastolic) return "";
+  const needsWords = formats.language.isForPatient || upper[0].quantity.comparator || lower[0].quantity.comparator;
+  return needsWords ? formats.language.phrase("pressure", { systolic, diastolic }) : `${systolic}/${diastolic}`;
+}

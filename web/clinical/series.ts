@@ -1,0 +1,102 @@
+// Arranges results as series: one for each test, in the unit of its newest value.
+
+import { magnitude, unitText, type Formats } from "./datatypes.ts";
+import type { Described } from "./describe.ts";
+import { groupBy, loincCode, lookup, object, objects, text } from "./elements.ts";
+import { dateOf, newestFirst } from "./reconcile.ts";
+import { DIASTOLIC, SYSTOLIC, unitCode, type Measurement } from "./results.ts";
+import { identityKeys } from "./titles.ts";
+import type { Series, SeriesPoint } from "./types.ts";
+
+const PLOTTED_POINTS_MIN = 2;
+/** Tests that are plotted together, in display order. */
+const GROUPS = [
+  ["weight", ["29463-7", "3141-9", "3142-7", "8335-2"]],
+  ["bloodPressure", [SYSTOLIC, DIASTOLIC]],
+  ["glucose", ["2339-0", "2345-7", "1558-6", "15074-8", "14749-6", "14771-0", "41653-7", "41604-0", "2340-8"]],
+] as const;
+/** Each table gives its units as multiples of one base unit. */
+const FACTORS: Record<string, number>[] = [
+  { kg: 1, g: 0.001, gram: 0.001, "[lb_av]": 0.45359237, lb: 0.45359237, lbs: 0.45359237 },
+  { cm: 1, m: 100, mm: 0.1, "[in_i]": 2.54, in: 2.54 },
+  { "mm[Hg]": 1, mmHg: 1, "mm Hg": 1, kPa: 7.50062 },
+  { "g/L": 1, "g/dL": 10, "mg/dL": 0.01, "mg/L": 0.001, "ug/L": 1e-6, "ng/mL": 1e-6, "ng/L": 1e-9, "pg/mL": 1e-9 },
+  { "mmol/L": 1, "umol/L": 0.001 },
+];
+const GLUCOSE_FACTORS: Record<string, number> = { "mg/dL": 1, "mmol/L": 18.016 };
+const CELSIUS = ["Cel", "°C"];
+const FAHRENHEIT = ["[degF]", "°F"];
+
+interface Result {
+  item: Described;
+  measurement: Measurement;
+}
+
+/** Converts a value between units, or returns null if no conversion is known. */
+function convert(value: number | null, fromUnit: string, toUnit: string, group: string): number | null {
+  const [from, to] = [fromUnit, toUnit].map((unit) => unit.replace(/(?<=\/[dm]?)l$/, "L"));
+  if (value === null || from === to || [CELSIUS, FAHRENHEIT].some((names) => names.includes(from) && names.includes(to))) return value;
+  if (FAHRENHEIT.includes(from) && CELSIUS.includes(to)) return ((value - 32) * 5) / 9;
+  if (CELSIUS.includes(from) && FAHRENHEIT.includes(to)) return (value * 9) / 5 + 32;
+  const table = [...FACTORS, ...(group === "glucose" ? [GLUCOSE_FACTORS] : [])].find((factors) => lookup(factors, from) && lookup(factors, to));
+  return table ? (value * table[from]) / table[to] : null;
+}
+
+const groupOf = ({ code }: Measurement) => GROUPS.find(([, members]) => members.some((member) => member === loincCode(code)))?.[0];
+
+function testKey({ item, measurement }: Result): string {
+  const identity = (code: unknown) => loincCode(code) || identityKeys({ text: "", concepts: [code], element: "" })[0] || item.entry.recordId;
+  const group = groupOf(measurement);
+  // A component without a LOINC code, such as "Score", means something only within its observation.
+  const parent = measurement === item.measurements[0] || loincCode(measurement.code) ? "" : `${identity(item.resource.code)}/`;
+  // A result about someone else, such as a fetus, must not join the patient's own series.
+  const focus = objects(item.resource.focus).map((target) => ` ${text(target.reference) || text(target.display)}`).join("");
+  return parent + (group && group !== "bloodPressure" ? group : identity(measurement.code)) + focus;
+}
+
+function pointOf({ language }: Formats, { item, measurement }: Result, unit: string): SeriesPoint {
+  const { entry } = item;
+  const { quantity, limits } = measurement;
+  const inUnit = (value: unknown) => convert(magnitude(value), unitCode(value) || unitCode(quantity), unit, groupOf(measurement) ?? "");
+  const warnings = entry.warnings.filter(({ code }) => code !== "result");
+  if (!entry.date) warnings.push({ code: "incomplete", severity: "info", text: language.phrase("warning.undated") });
+  const isExact = !quantity.comparator && (entry.date?.iso.length ?? 0) >= 10 && entry.status?.code !== "cancelled" && !warnings.some(({ code }) => code === "modifier");
+  return {
+    recordId: entry.recordId, source: entry.source, confirmed: entry.confirmed, date: dateOf(item),
+    value: isExact ? inUnit(quantity) : null, text: measurement.value,
+    referenceRange: measurement.referenceRange, low: inUnit(limits.low), high: inUnit(limits.high),
+    interpretation: measurement.interpretation, warnings,
+  };
+}
+
+/** Splits the results of one test, newest first, into sets with convertible units. Results without a number join the first set. */
+function byUnit(results: Result[]): Map<unknown, Result[]> {
+  const units: unknown[] = [];
+  const unitFor = ({ measurement }: Result) => {
+    const { quantity } = measurement;
+    if (magnitude(quantity) === null) return units[0];
+    const known = units.find((unit) => convert(1, unitCode(quantity), unitCode(unit), groupOf(measurement) ?? "") !== null);
+    if (!known) units.push(quantity);
+    return known ?? quantity;
+  };
+  results.forEach(unitFor);
+  return groupBy(results, unitFor);
+}
+
+export function buildSeries(formats: Formats, observations: Described[]): Series[] {
+  const results = observations.filter(({ entry }) => !entry.voided).sort(newestFirst)
+    .flatMap((item) => item.measurements.filter(({ hasValue }) => hasValue).map((measurement) => ({ item, measurement })));
+  const ranked = [...groupBy(results, testKey)].flatMap(([test, all]) => [...byUnit(all)].map(([quantity, members]) => {
+    const [{ item, measurement }] = members;
+    const [group, unit] = [item.resource.focus ? undefined : groupOf(measurement), unitText(object(quantity))];
+    const points = members.map((result) => pointOf(formats, result, unitCode(quantity))).reverse();
+    const title = measurement.title || item.entry.title;
+    const series: Series = {
+      key: `${test} ${unitCode(quantity)}`, title, unit, category: item.entry.category === "vitals" ? "vitals" : "results",
+      group: `${group ?? test} ${unit}`, groupTitle: group ? formats.language.phrase(group) : title,
+      points, plottable: points.filter(({ value }) => value !== null).length >= PLOTTED_POINTS_MIN,
+    };
+    return { series, rank: group ? GROUPS.findIndex(([name]) => name === group) + (test === DIASTOLIC ? 0.5 : 0) : GROUPS.length };
+  }));
+  return ranked.sort((a, b) => a.rank - b.rank).map(({ series }) => series);
+}
