@@ -102,6 +102,7 @@ if TYPE_CHECKING:
         read_bounded,
         write_atomically,
     )
+    from consilium.runtime.lazy_exports import lazy_module
     from consilium.runtime.retry import CONFLICT, LOCAL_WAIT, Retry
     from consilium.runtime.sqlite import execute_all, open_book
 else:
@@ -179,6 +180,7 @@ __all__ = [
     "institution",
     "is_duration",
     "lazy_group",
+    "lazy_module",
     "listing",
     "local_clock",
     "local_day",

@@ -11,6 +11,7 @@ from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from consilium.database.connection import Database
+    from consilium.database.errors import TRANSIENT
     from consilium.database.keys import PatientRef
     from consilium.database.legacy import read_sqlite
     from consilium.database.opening import open_at, open_database
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from consilium.database.transaction import DatabaseTransaction
 
 __all__: Final = [
+    "TRANSIENT",
     "Database",
     "DatabaseTransaction",
     "PatientRef",

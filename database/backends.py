@@ -8,12 +8,15 @@ Sources: sqlite.org/pragma.html and sqlite.org/wal.html; PostgreSQL's manual, "A
 
 from __future__ import annotations
 
+import fcntl
+import os
 import sqlite3
 import threading
 import weakref
+import zlib
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -66,6 +69,7 @@ _POSTGRESQL_CODES: Final = {
     **dict.fromkeys(("25006", "25P03", "42501"), "database.unreachable"),
 }
 _ADVISORY_LOCKS: Final = {None: 0x636F6E73_00000001, KEYS_SCHEMA: 0x636F6E73_00000002}
+_NAMED_LOCKS_FIRST: Final = 0x636F6E74_00000000
 
 
 class Backend(ABC):
@@ -99,9 +103,13 @@ class Backend(ABC):
     @contextmanager
     def connection(self) -> Iterator[sa.Connection]:
         """Yield a connection outside a transaction. Failures of the engine become Refused `database.*`."""
+        with self._engine_errors(), self.engine.connect() as connection:
+            yield connection
+
+    @contextmanager
+    def _engine_errors(self) -> Iterator[None]:
         try:
-            with self.engine.connect() as connection:
-                yield connection
+            yield
         except sa.exc.TimeoutError:
             raise Refused(
                 "database.locked", f"{self.name}: all {CONNECTIONS_MAX} connections are busy"
@@ -136,6 +144,10 @@ class Backend(ABC):
     @abstractmethod
     def scrub(self, timeout_s: float) -> bool:
         """Remove deleted rows from the write-ahead log. Return False if a reader prevents that."""
+
+    @abstractmethod
+    def try_lock(self, name: str) -> Callable[[], None] | None:
+        """Take a named lock that ends with the process. Return its release function, or None if the lock is held."""
 
     @abstractmethod
     def _code_of(self, error: sa.exc.DBAPIError) -> str | None:
@@ -189,6 +201,19 @@ class SqliteBackend(Backend):
             finally:
                 connection.exec_driver_sql(f"PRAGMA busy_timeout = {int(LOCK_TIMEOUT_S * 1_000)}")
 
+    def try_lock(self, name: str) -> Callable[[], None] | None:
+        path = self.path.with_name(f"{name}.lock")
+        try:
+            with ExitStack() as held:
+                descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, SECRET_MODE)
+                held.callback(os.close, descriptor)
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                return held.pop_all().close
+        except BlockingIOError:
+            return None
+        except OSError as error:
+            raise Refused("database.unreachable", f"{path}: {error.strerror}") from None
+
     def _code_of(self, error: sa.exc.DBAPIError) -> str | None:
         if str(error.orig).startswith("no such table"):
             return "database.missing"
@@ -240,6 +265,15 @@ class PostgresqlBackend(Backend):
 
     def scrub(self, timeout_s: float) -> bool:
         return True  # The server reclaims deleted rows in its own time.
+
+    def try_lock(self, name: str) -> Callable[[], None] | None:
+        number = _NAMED_LOCKS_FIRST + zlib.crc32(name.encode())
+        with self._engine_errors(), ExitStack() as held:
+            connection = held.enter_context(self.engine.connect())
+            if not connection.exec_driver_sql(f"SELECT pg_try_advisory_lock({number})").scalar():
+                return None
+            connection.detach()  # Closing it now ends the session, and with it the lock.
+            return held.pop_all().close
 
     def _code_of(self, error: sa.exc.DBAPIError) -> str | None:
         if code := _POSTGRESQL_CODES.get(getattr(error.orig, "sqlstate", None) or ""):

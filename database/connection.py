@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final, ParamSpec, Self, TypeVar
 
@@ -15,10 +16,13 @@ from consilium.database.backends import Backend
 from consilium.database.keys import KeyStore, PatientRef
 from consilium.database.schema import PATIENT, StoreSchema
 from consilium.database.transaction import DatabaseTransaction
+from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import Bulkhead
 
 CALL_TIMEOUT_S: Final = 30.0
 DATA_SCRUB_TIMEOUT_S: Final = 0.1
+LOCK_POLL: Final = Retry(first_s=0.005, max_s=0.1)
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -27,8 +31,8 @@ _T = TypeVar("_T")
 class Database:
     """The database and key store of an institution, from `open_database` or `open_at`.
 
-    All methods are thread-safe, and all except `run`, `lookup` and `patient_ref` block. Those that block raise Refused
-    `database.*` if the engine fails.
+    All methods are thread-safe, and all except `run`, `exclusive`, `lookup` and `patient_ref` block. Those that
+    block raise Refused `database.*` if the engine fails.
 
     Attributes:
         folder: The folder of the process that opened the database.
@@ -107,6 +111,31 @@ class Database:
         """
         return await self._calls.run(work, *args, **kwargs)
 
+    @asynccontextmanager
+    async def exclusive(self, name: str, timeout_s: float) -> AsyncIterator[None]:
+        """Hold a named lock across awaits, against all tasks and processes. It does not delay any transaction.
+
+        The lock is released if its holder is killed or loses its connection to the server.
+
+        Raises:
+            Refused: `database.locked` if another holder keeps the lock for `timeout_s`.
+        """
+        release = await LOCK_POLL._replace(within_s=timeout_s).poll(lambda: self._try_lock(name))
+        if release is None:
+            raise Refused("database.locked", f"another task has held the lock `{name}` for {timeout_s:g} s")
+        try:
+            yield
+        finally:
+            release()
+
+    async def _try_lock(self, name: str) -> Callable[[], None] | None:
+        attempt = asyncio.ensure_future(asyncio.to_thread(self.backend.try_lock, name))
+        try:
+            return await asyncio.shield(attempt)
+        except asyncio.CancelledError:
+            attempt.add_done_callback(_release_abandoned)
+            raise
+
     def lookup(self, purpose: str, *parts: bytes | str | int) -> bytes:
         """Return the 16-byte keyed hash that stands for a personal value in a lookup column."""
         return self.keys.lookup(purpose, *parts)
@@ -135,6 +164,11 @@ class Database:
     @property
     def _current(self) -> DatabaseTransaction | None:
         return getattr(self._thread, "transaction", None)
+
+
+def _release_abandoned(attempt: asyncio.Future[Callable[[], None] | None]) -> None:
+    if not attempt.cancelled() and attempt.exception() is None and (release := attempt.result()):
+        release()
 
 
 def _delete_rows(transaction: DatabaseTransaction, patient: bytes, schemas: list[StoreSchema]) -> int:

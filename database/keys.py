@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import hmac
 import secrets
-from collections.abc import Iterable
-from typing import Final, NamedTuple, NewType
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, NamedTuple, NewType
 
 import sqlalchemy as sa
 
@@ -125,6 +125,12 @@ class KeyStore:
         """Return a patient's key, or None if they have none."""
         return self._find(_BY_PATIENT, patient)
 
+    def of_patients(self, patients: Sequence[PatientRef]) -> dict[PatientRef, Key]:
+        """Return the keys of those of the patients who have one, with one query."""
+        with self.backend.connection() as connection:
+            rows = connection.execute(PATIENT_KEYS.select().where(PATIENT_KEYS.c.patient.in_(patients))).all()
+        return {row.patient: self._unwrap(row) for row in rows}
+
     def by_id(self, key_id: bytes) -> Key | None:
         """Return the key with an id, or None if it has been destroyed."""
         return self.institution_key if key_id == INSTITUTION_KEY_ID else self._find(_BY_ID, key_id)
@@ -159,8 +165,9 @@ class KeyStore:
     def _find(self, statement: sa.Executable, value: bytes) -> Key | None:
         with self.backend.connection() as connection:
             row = connection.execute(statement, {"value": value}).first()
-        if row is None:
-            return None
+        return None if row is None else self._unwrap(row)
+
+    def _unwrap(self, row: sa.Row[Any]) -> Key:
         try:
             return Key(row.id, boxes.unlock(self._wrapping_key, row.wrapped))
         except Refused:

@@ -83,6 +83,13 @@ class DatabaseTransaction:
         last: int = self.execute(sa.select(COUNTERS.c.value).where(COUNTERS.c.name == counter)).scalar_one()
         return last - count + 1
 
+    def load_keys(self, patients: Sequence[PatientRef]) -> None:
+        """Read up to CACHED_KEYS_MAX / 2 patients' keys with one query, instead of one query at each first use."""
+        if len(self._keys) + 2 * len(patients) > CACHED_KEYS_MAX:
+            self._keys.clear()
+        for patient, key in self.database.keys.of_patients(patients).items():
+            self._keys["patient", patient] = self._keys["id", key.id] = key
+
     def encrypt(self, patient: PatientRef | None, plaintext: bytes) -> bytes:
         """Encrypt bytes under a patient's key, which is created if necessary, or under the institution's for None."""
         keys = self.database.keys

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import cache
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 
@@ -27,6 +28,24 @@ def lazy_exports(package: str) -> Callable[[str], Any]:
         return getattr(__import__(module, fromlist=[original]), original)
 
     return resolve
+
+
+def lazy_module(name: str) -> Any:
+    """Return a stand-in for a module, which imports the module when a program first reads one of its attributes.
+
+    Import the module itself in an `if TYPE_CHECKING:` block, and assign the stand-in in the `else` block.
+    """
+    stand_in = ModuleType(name)
+
+    def resolve(attribute: str) -> Any:
+        if attribute.startswith("__"):
+            raise AttributeError(attribute)
+        value = getattr(import_module(name), attribute)
+        setattr(stand_in, attribute, value)
+        return value
+
+    vars(stand_in)["__getattr__"] = resolve
+    return stand_in
 
 
 @cache

@@ -1,0 +1,41 @@
+"""Named locks and the loading of many keys, on both engines."""
+
+import asyncio
+
+import pytest
+
+from consilium.database import open_database
+from consilium.ledger.errors import Refused
+
+
+async def test_a_named_lock_excludes_other_holders_but_no_transaction(database):
+    with open_database(database.config, database.wallet) as other:
+        async with database.exclusive("first", 60), other.exclusive("second", 60):
+            for rival in (database, other):
+                with pytest.raises(Refused, match=r"database\.locked"):
+                    await rival.exclusive("first", 0).__aenter__()
+            with other.write() as transaction:
+                assert transaction.next_number("test") == 1
+        async with other.exclusive("first", 60):
+            pass
+
+
+async def test_a_cancelled_waiter_does_not_keep_the_lock(database):
+    waiter = asyncio.create_task(database.exclusive("first", 60).__aenter__())
+    await asyncio.sleep(0)
+    waiter.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await waiter
+    async with database.exclusive("first", 60):
+        pass
+
+
+def test_loaded_keys_need_no_further_query(database, monkeypatch):
+    refs = [database.patient_ref(bytes([number]) * 16) for number in range(3)]
+    with database.write() as transaction:
+        values = [transaction.encrypt(ref, ref) for ref in refs[:2]]
+    with database.read() as transaction:
+        transaction.load_keys(refs)
+        monkeypatch.setattr(database.keys, "_find", None)
+        assert [transaction.decrypt(value) for value in values] == refs[:2]
+        assert transaction.decrypt(transaction.encrypt(refs[0], b"new")) == b"new"
