@@ -30,4 +30,6 @@ __all__: Final = [
     "read_sqlite",
 ]
 
+MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {}
+
 __getattr__ = lazy_exports(__name__)

@@ -14,7 +14,7 @@ from consilium.config.loader import Config
 from consilium.database import legacy, versions
 from consilium.database.backends import Backend
 from consilium.database.keys import KeyStore, PatientRef
-from consilium.database.schema import PATIENT, StoreSchema
+from consilium.database.schema import IDENTITY, PATIENT, StoreSchema
 from consilium.database.transaction import DatabaseTransaction
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -24,6 +24,7 @@ CALL_TIMEOUT_S: Final = 30.0
 DATA_SCRUB_TIMEOUT_S: Final = 0.1
 LOCK_POLL: Final = Retry(first_s=0.005, max_s=0.1)
 
+_MOVED_TO: Final = IDENTITY.select().with_only_columns(IDENTITY.c.moved_to)
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
@@ -98,6 +99,10 @@ class Database:
                 yield current
             return
         with self.backend.transaction(write=True) as connection:
+            if moved_to := connection.execute(_MOVED_TO).scalar():
+                raise Refused(
+                    "database.unreachable", f"the database has moved to {moved_to}; restart this process"
+                )
             self._thread.transaction = transaction = DatabaseTransaction(self, connection, is_write=True)
             try:
                 yield transaction

@@ -45,6 +45,14 @@ AREAS: Final = {
             "Stop all processes of the earlier release, repair or restore the file that the message names, and "
             "run `consilium node migrate`.",
         ),
+        "database.unknown_store": CatalogueEntry(
+            "The database has tables of an application that is not installed, so they cannot be copied.",
+            "Install the application that the message names, and retry.",
+        ),
+        "database.suspended": CatalogueEntry(
+            "A restore without the journal could not reconstruct the changes since the backup.",
+            "Enter those changes again, and run `consilium database confirm`.",
+        ),
         "database.not_empty": CatalogueEntry(
             "The destination already holds an institution's data.",
             "Name an empty database.",

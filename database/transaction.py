@@ -66,13 +66,7 @@ class DatabaseTransaction:
 
     def pages(self, table: sa.Table, *conditions: sa.ColumnElement[bool]) -> Iterator[Sequence[sa.Row[Any]]]:
         """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""
-        key = list(table.primary_key)
-        first = table.select().where(*conditions).order_by(*key).limit(STREAM_PAGE_ROWS)
-        rows = self.execute(first).all()
-        while rows:
-            yield rows
-            last = [sa.literal(rows[-1]._mapping[column], column.type) for column in key]
-            rows = self.execute(first.where(sa.tuple_(*key) > sa.tuple_(*last))).all()
+        return pages_of(self.connection, table, *conditions)
 
     def next_number(self, counter: str, count: int = 1) -> int:
         """Reserve `count` consecutive numbers of a named counter, and return the first. Counters start at 1."""
@@ -136,3 +130,16 @@ class DatabaseTransaction:
             self._keys.clear()
         self._keys[kind, name] = key
         return key
+
+
+def pages_of(
+    connection: sa.Connection, table: sa.Table, *conditions: sa.ColumnElement[bool]
+) -> Iterator[Sequence[sa.Row[Any]]]:
+    """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""
+    key = list(table.primary_key)
+    first = table.select().where(*conditions).order_by(*key).limit(STREAM_PAGE_ROWS)
+    rows = connection.execute(first).all()
+    while rows:
+        yield rows
+        last = [sa.literal(rows[-1]._mapping[column], column.type) for column in key]
+        rows = connection.execute(first.where(sa.tuple_(*key) > sa.tuple_(*last))).all()

@@ -12,7 +12,6 @@ from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
     from consilium.database.connection import Database
-    from consilium.database.transaction import DatabaseTransaction
 
 
 def upgrade(database: Database, schema: StoreSchema) -> None:
@@ -21,12 +20,13 @@ def upgrade(database: Database, schema: StoreSchema) -> None:
     Raises:
         Refused: `database.newer_version`, or `database.missing` if an existing store lacks a table.
     """
+    name = database.backend.name
     with database.read() as transaction:
-        if _stored_version(transaction, schema) == schema.version:
-            _require_tables(transaction, schema)
+        if stored_version(transaction.connection, schema, name) == schema.version:
+            require_tables(transaction.connection, schema, name)
             return
     with database.write() as transaction:
-        stored = _stored_version(transaction, schema)
+        stored = stored_version(transaction.connection, schema, name)
         if stored is None:
             schema.metadata.create_all(transaction.connection)
         elif stored < schema.version:
@@ -36,27 +36,29 @@ def upgrade(database: Database, schema: StoreSchema) -> None:
             operations = Operations(MigrationContext.configure(transaction.connection))
             for step in schema.migrations[stored - 1 :]:
                 step(operations, transaction)
-        _require_tables(transaction, schema)
+        require_tables(transaction.connection, schema, name)
         transaction.upsert(
             STORES, {"name": schema.name, "version": schema.version, "written_by": __version__}
         )
 
 
-def _stored_version(transaction: DatabaseTransaction, schema: StoreSchema) -> int | None:
-    row = transaction.execute(STORES.select().where(STORES.c.name == schema.name)).first()
+def stored_version(connection: sa.Connection, schema: StoreSchema, name: str) -> int | None:
+    """Return a store's version in the named database, or None. Raises Refused `database.newer_version`."""
+    row = connection.execute(STORES.select().where(STORES.c.name == schema.name)).first()
     if row is not None and row.version > schema.version:
         raise Refused(
             "database.newer_version",
-            f"{transaction.database.backend.name}: Consilium {row.written_by} wrote version {row.version} of the "
+            f"{name}: Consilium {row.written_by} wrote version {row.version} of the "
             f"store {schema.name}, and this program ({__version__}) reads versions up to {schema.version}",
         )
     return None if row is None else int(row.version)
 
 
-def _require_tables(transaction: DatabaseTransaction, schema: StoreSchema) -> None:
-    present = set(sa.inspect(transaction.connection).get_table_names())
+def require_tables(connection: sa.Connection, schema: StoreSchema, name: str) -> None:
+    """Raise Refused `database.missing` if the named database lacks one of a store's tables."""
+    present = set(sa.inspect(connection).get_table_names())
     if missing := [table.name for table in schema.tables if table.name not in present]:
         raise Refused(
             "database.missing",
-            f"{transaction.database.backend.name}: the store {schema.name} lacks {', '.join(missing)}",
+            f"{name}: the store {schema.name} lacks {', '.join(missing)}",
         )

@@ -6,12 +6,14 @@ import itertools
 import os
 import pwd
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
+import psutil
 import pytest
 
 START_TIMEOUT_S = 60
@@ -44,8 +46,11 @@ class PostgresqlServer:
 
     def stop(self) -> None:
         """Stop the server as a crash would."""
-        if (self.folder / "data" / "postmaster.pid").exists():
-            self._run("pg_ctl", "stop", "--wait", "--mode=immediate")
+        pid_file = self.folder / "data" / "postmaster.pid"
+        if pid_file.exists():
+            server = psutil.Process(int(pid_file.read_text().split()[0]))
+            server.send_signal(signal.SIGQUIT)
+            server.wait(START_TIMEOUT_S)
 
     def new_database(self) -> str:
         """Create an empty database and return its URL."""

@@ -71,8 +71,8 @@ def parse_command(words: Sequence[str]) -> None:
 
 
 def unknown_variables(given: Iterable[str]) -> list[str]:
-    """Those of an environment that neither a key of the configuration nor the image's check reads."""
+    """Those of an environment that no key of the configuration, the image's check or libpq reads."""
     known = {
         variable_of(section, key) for section, kind in SECTIONS.items() for key in kind.__struct_fields__
     }
-    return sorted(set(given) - known - {PORT_VARIABLE})
+    return sorted(set(given) - known - {PORT_VARIABLE, "PGPASSWORD"})

@@ -51,6 +51,8 @@ class ExitStatus(IntEnum):
 UNREACHABLE_CODES: Final = frozenset(
     {
         "cluster.not_ready",
+        "database.locked",
+        "database.unreachable",
         "following.undecided",
         "mempool.full",
         "rpc.behind",

@@ -117,15 +117,19 @@ def resync(
 def migrate(report: Report, folder: FolderArgument) -> Answer:
     """Upgrade a stopped node's stores to the current formats. An interrupted migration resumes.
 
-    A migration cannot be undone, so first make a backup with the older release.
+    This includes the institution's database, into which it moves the files of earlier releases. A migration cannot be
+    undone, so first copy the node's folder.
     """
+    from consilium.cli.node.database import migrate_database
     from consilium.node.stores.disk import migrate_stores
 
+    config = node_config(folder)
     with report.progress("heights rewritten") as progress:
-        stores = migrate_stores(node_config(folder), progress)
+        stores = migrate_stores(config, progress)
+    database = migrate_database(config)
     changed = [f"{name} from format {formats[0]}" for name, formats in stores.items() if formats]
-    text = ", ".join(changed) or "the stores already have the current formats"
-    value = {"folder": str(folder), "formats": stores["chain"], "stores": stores}
+    text = ", ".join(changed) or "the stores have the current formats"
+    value = {"folder": str(folder), "formats": stores["chain"], "stores": stores, "database": database}
     return Answer(value, f"{folder}: {text}")
 
 

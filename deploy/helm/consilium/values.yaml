@@ -18,6 +18,13 @@ passphrase:
   secret: ""
   key: passphrase
 
+# The institution's database (docs/guides/operators/database.md).
+database:
+  # A PostgreSQL database, such as postgresql://consilium@db.example/consilium. Empty: SQLite on the node's volume.
+  url: ""
+  # A Secret that exists, with the user's password under the key `password`.
+  passwordSecret: ""
+
 # The address at which peers reach this node. Port 7100 needs plain TCP: the node terminates TLS, so an HTTP proxy cannot work.
 peers:
   type: LoadBalancer

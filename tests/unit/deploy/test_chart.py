@@ -22,6 +22,8 @@ EVERYTHING = (
     "fhir.enabled=true",
     "fhir.url=https://fhir.st-anna.example/fhir",
     "passphrase.secret=given",
+    "database.url=postgresql://consilium@db.example/consilium",
+    "database.passwordSecret=database",
     "rpc.tlsSecret=certificate",
     "rpc.hosts={records.st-anna.example}",
     "environment.CONSILIUM_LOG_LEVEL=debug",
@@ -69,6 +71,15 @@ def test_a_node_is_never_restarted_for_its_health(given: tuple[str, ...]) -> Non
         asked = {name: one[name]["httpGet"]["path"] for name in one if name.endswith("Probe")}
         assert asked.pop("readinessProbe", "/healthz") == "/healthz"
         assert asked == {"startupProbe": "/livez", "livenessProbe": "/livez"}
+
+
+def test_every_container_gets_the_database() -> None:
+    for one in _pod(EVERYTHING)["containers"]:
+        variables = {variable["name"]: variable for variable in one["env"]}
+        assert variables["CONSILIUM_DATABASE_URL"]["value"] == "postgresql://consilium@db.example/consilium"
+        assert variables["PGPASSWORD"]["valueFrom"] == {
+            "secretKeyRef": {"name": "database", "key": "password"}
+        }
 
 
 def test_secrets_are_closed_to_others() -> None:

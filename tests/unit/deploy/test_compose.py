@@ -50,3 +50,13 @@ def test_what_the_file_says_to_type_exists() -> None:
     assert len(typed) == 2
     for line in typed:
         parse_command(shlex.split(line))
+
+
+def test_the_postgresql_file_points_every_service_at_its_server() -> None:
+    services = _services(DEPLOY / "compose" / "postgresql.yaml")
+    server = services.pop("postgresql")["environment"]
+    assert services.keys() == _services(FILES[1]).keys()
+    for service in services.values():
+        assert unknown_variables(service["environment"]) == []
+        assert f"//{server['POSTGRES_USER']}@postgresql/" in service["environment"]["CONSILIUM_DATABASE_URL"]
+        assert service["environment"]["PGPASSWORD"] == server["POSTGRES_PASSWORD"]

@@ -40,6 +40,13 @@ securityContext:
 {{- if .Values.passphrase.secret }}
 - { name: CONSILIUM_CUSTODIAN_PASSPHRASE_FILE, value: /run/consilium/passphrase }
 {{- end }}
+{{- with .Values.database.url }}
+- { name: CONSILIUM_DATABASE_URL, value: {{ . | quote }} }
+{{- end }}
+{{- with .Values.database.passwordSecret }}
+- name: PGPASSWORD
+  valueFrom: { secretKeyRef: { name: {{ . | quote }}, key: password } }
+{{- end }}
 {{- if .Values.rpc.tlsSecret }}
 - { name: CONSILIUM_RPC_TLS_CERTIFICATE, value: /run/certificate/tls.crt }
 - { name: CONSILIUM_RPC_TLS_KEY, value: /run/certificate/tls.key }

@@ -1,0 +1,134 @@
+"""`consilium database`, and what `doctor` says about the database."""
+
+import json
+import shutil
+
+import pytest
+import sqlalchemy as sa
+from typer.testing import CliRunner
+
+from consilium.cli.doctor import database_checks
+from consilium.cli.doctor.examined import Examined
+from consilium.cli.main import app
+from consilium.config.institution_wallet import open_wallet
+from consilium.config.layout import node_config
+from consilium.database import backends, copying, open_database, suspensions
+from consilium.database.keys import PATIENT_KEYS
+from consilium.database.schema import STORES
+from consilium.ledger.errors import Refused
+from consilium.node.services.patient_index.directory import ENTRIES, Directory
+
+ADA = b"a" * 16
+
+
+def run(*arguments, status=0):
+    done = CliRunner().invoke(app, [*map(str, arguments), "--json"])
+    assert done.exit_code == status, done.output
+    return json.loads(done.stdout)
+
+
+def opened(folder):
+    config = node_config(folder)
+    return open_database(config, open_wallet(config))
+
+
+def diagnosed(folder):
+    try:
+        return [finding.code for finding in database_checks.database(Examined(folder))]
+    except Refused as refusal:
+        return [refusal.code]
+
+
+def new_node(folder, url=""):
+    run(
+        "node",
+        "init",
+        folder,
+        "--name",
+        "North",
+        "--address",
+        "127.0.0.1:7100",
+        "--rpc",
+        "127.0.0.1:7200",
+        "--generate-passphrase",
+    )
+    run("node", "set", folder, f"database.url={url}")
+    assert diagnosed(folder) == []
+    with opened(folder) as database:
+        Directory(database).register(ADA, b"locator", b"sealed", "patient", 1)
+    return folder
+
+
+@pytest.fixture
+def node(tmp_path, database_url):
+    return new_node(tmp_path / "node", database_url)
+
+
+def test_check_finds_a_corrupt_value_and_a_lost_key(node):
+    assert run("database", "check", node)["rows"]["discovery"] == 1
+    with opened(node) as database:
+        with database.write() as transaction:
+            entry = transaction.execute(sa.select(ENTRIES.c.entry)).scalar_one()
+            transaction.execute(ENTRIES.update().values(entry=entry[:-1] + bytes([entry[-1] ^ 1])))
+        assert run("database", "check", node, status=1)["faults"] == [
+            "discovery_entries: the column entry is corrupt in 1 of its rows"
+        ]
+        database.keys.destroy(database.patient_ref(ADA))
+    assert "has no key" in run("database", "check", node, status=1)["faults"][0]
+
+
+def test_doctor_names_a_suspension_a_lock_and_a_newer_version(node, monkeypatch):
+    assert diagnosed(node) == []
+    with opened(node) as database:
+        with database.write() as transaction:
+            suspensions.suspend(transaction, "clients")
+        assert diagnosed(node) == ["database.suspended"]
+        assert (
+            "Still suspended: clients"
+            in run("database", "confirm", node, "client", status=2)["error"]["detail"]
+        )
+        assert run("database", "confirm", node, "clients")["suspended"] == []
+        with monkeypatch.context() as patch, database.write() as transaction:
+            patch.setattr(backends, "LOCK_TIMEOUT_S", 0.01)
+            assert diagnosed(node) == ["database.locked"]
+            transaction.execute(STORES.update().values(version=99))
+    assert diagnosed(node) == ["database.newer_version"]
+
+
+def test_doctor_names_a_missing_database(tmp_path):
+    node = new_node(tmp_path / "node")
+    shutil.rmtree(node / "database")
+    assert diagnosed(node) == ["database.missing"]
+    assert not (node / "database").exists()
+
+
+@pytest.mark.parametrize("to", ["mysql://db/x", "postgresql://me:secret@db/x", "postgres", "sqlite"])
+def test_copy_refuses_a_wrong_destination(tmp_path, to):
+    node = new_node(tmp_path / "node")
+    error = run("database", "copy", node, "--to", to, status=1 if to == "sqlite" else 2)["error"]
+    assert "secret" not in error["detail"]
+    assert run("database", "check", node)["rows"]["discovery"] == 1
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("crash", [None, "pages_of", "activate", "retire"])
+def test_copy_moves_everything_to_postgresql_and_back(tmp_path, postgresql, monkeypatch, crash):
+    node, url = new_node(tmp_path / "node"), postgresql.new_database()
+    before = run("database", "check", node)["rows"]
+    for to in (url, "sqlite"):
+        with opened(node) as running:
+            index = Directory(running)
+            if crash:
+                with monkeypatch.context() as patch:
+                    patch.setattr(copying, crash, lambda *_: 1 / 0)
+                    run("database", "copy", node, "--to", to, status=4)
+            run("database", "copy", node, "--to", to)
+            with pytest.raises(Refused, match="restart this process"):
+                index.forget(ADA)
+            with running.keys.backend.connection() as connection:
+                assert connection.execute(PATIENT_KEYS.select()).all() == []
+        assert node_config(node).database.url == ("" if to == "sqlite" else url)
+        assert run("database", "check", node)["rows"] == before
+    other = new_node(tmp_path / "other", postgresql.new_database())
+    refused = run("database", "copy", node, "--to", node_config(other).database.url, status=1)
+    assert refused["error"]["code"] == "database.not_empty"
