@@ -60,6 +60,10 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
         await visitor.go(cluster, REVIEWER)
         await page.get_by_role("link", name="Does the network work?").click()
         await page.get_by_text("Yes. All institutions answer.").wait_for()
+        gap = await page.locator("cs-network table").evaluate(
+            "(table) => table.nextElementSibling.getBoundingClientRect().top - table.getBoundingClientRect().bottom"
+        )
+        assert gap >= 8
         await cluster.kill(WARD)
         await cluster.kill(HOME)
         await page.get_by_text("No. It waits for node-0 and node-1.").wait_for()

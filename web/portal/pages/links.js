@@ -58,7 +58,7 @@ class LinksPage extends Page {
         <div class="acts">
           ${one.token ? html`<a class="button quiet" href="#/links/${one.guest}">${t("links.show")}</a>` : nothing}
           <button class="quiet" @click=${() => this.#end(one)}>${t("links.end")}</button></div></li>`)}</ul>` : html`<p class="soft">${t("links.none")}</p>`}
-      ${over.length ? html`<details><summary>${t("links.over", { count: over.length })}</summary><ul class="rows">${over.map((one) => html`<li>
+      ${over.length ? html`<details><summary>${t("links.over", { count: over.length })}</summary><ul class="rows">${over.map((one) => html`<li data-guest=${one.guest}>
         <p>${sentence(`links.over.${one.standing}`, { who: name(this.session, one.guest), date: new Date(one.until) })}</p>${this.#visits(one)}</li>`)}</ul>
       </details>` : nothing}`;
   }
@@ -119,7 +119,7 @@ class LinksPage extends Page {
       shows: html`<p>${this.#may(one)}</p><p>${t("links.end.means")}</p>`, act: () => dismiss(this.session, one.guest) });
     if (!done) return;
     if (this.path[0]) location.hash = "#/links";
-    else this.reload();
+    else this.reload(`[data-guest="${one.guest}"]`);
   }
 }
 customElements.define("cs-links", LinksPage);

@@ -3,7 +3,7 @@
 /** Of what patients are told here. */
 export const KINDS = ["access.decided", "access.notice", "consent.granted", "disclosure.opened", "emergency.declared", "emergency.reviewed",
   "emergency.review_overdue", "mandate.issued", "records.completed", "recovery.proposed", "representation.appointed",
-  "treatment.attested", "writing.unfounded"];
+  "treatment.attested", "writing.confirmed", "writing.hidden", "writing.unfounded"];
 
 const HOUR_MS = 3_600_000;
 const ACCESS = { href: "#/access", text: "access" };
@@ -11,7 +11,7 @@ const SHARING = { href: "#/sharing", text: "sharing" };
 
 /**
  * @typedef {{cursor: string, timeMs: number, key: string, who: string | null, values: Record<string, any>, isUrgent: boolean,
- *   link: {href: string, text: string} | null}} Notice
+ *   link: {href: string, text: string} | null, hidden?: {author: string, bundle: string}}} Notice
  */
 
 /** The place of an event on the chain, to compare. @param {string} cursor height and number, "12.3" */
@@ -23,23 +23,33 @@ export function place(cursor) {
 /**
  * Newest first.
  * @param {any[]} events oldest first @param {string} patient @param {string} self who looks: what they did is no news to them
+ * @param {string} general the patient's general compartment
  * @returns {Notice[]}
  */
-export function noticesOf(events, patient, self) {
+export function noticesOf(events, patient, self, general) {
   const readers = new Set();
+  const decisions = events.filter(({ kind }) => kind === "writing.confirmed" || kind === "writing.hidden");
+  const latest = new Map(decisions.map((event) => [`${event.data.author}/${event.data.bundle}`, event]));
   const others = events.filter(({ kind, data }) => kind !== "access.decided" || ![patient, self].includes(data.reader));
   const told = others.flatMap((event) => {
-    const found = toldOf(event, patient, readers);
+    const found = event.kind.startsWith("writing.") ? written(event, latest)
+      : event.kind === "access.decided" ? decided(event.data, readers, general, patient === self) : toldOf(event, patient);
     const { cursor, timeMs, subjects: [, who = null] } = event;
     return found ? [{ cursor, timeMs, who, values: {}, isUrgent: false, link: null, ...found }] : [];
   }).reverse();
   // Whoever asks again and again within the hour is told of once.
-  return told.filter((one, at) => one.key !== "asked" || !told.slice(0, at).some((later) =>
-    later.key === "asked" && later.who === one.who && later.link.href === one.link.href && later.timeMs - one.timeMs < HOUR_MS));
+  return told.filter((one, at) => !one.key.startsWith("asked") || !told.slice(0, at).some((later) =>
+    later.key === one.key && later.who === one.who && later.link.href === one.link.href && later.timeMs - one.timeMs < HOUR_MS));
 }
 
-function toldOf({ kind, subjects, data }, patient, readers) {
-  if (kind === "access.decided") return decided(data, readers);
+// A record without a known reason asks for a decision until there is one. Hiding it can be undone.
+function written(event, latest) {
+  const decision = latest.get(`${event.subjects[1]}/${event.data.bundle}`);
+  if (event.kind === "writing.unfounded") return { key: "unfounded", link: decision ? null : { href: "#/records", text: "review" } };
+  return event.kind === "writing.hidden" && decision === event ? { key: "hidden", hidden: event.data } : null;
+}
+
+function toldOf({ kind, subjects, data }, patient) {
   if (kind === "access.notice") {
     const isGlass = data.basis === "break-glass";
     return { key: isGlass ? "opened" : "ordered", who: data.reader, isUrgent: isGlass, link: ACCESS };
@@ -60,14 +70,20 @@ function toldOf({ kind, subjects, data }, patient, readers) {
   if (kind === "recovery.proposed") return { key: "recovery", isUrgent: true };
   const lastDay = { date: new Date(Number(data.not_after) - 1) };
   if (kind === "representation.appointed") return { key: "speaks", who: data.representative, values: lastDay };
-  if (kind === "treatment.attested") return { key: "treats", values: lastDay, link: SHARING };
-  return { key: "unfounded" };
+  return { key: "treats", values: lastDay, link: SHARING };
 }
 
 // Who is refused asks for a consent, in effect. Who is let in is news the first time; what the notices above tell is not told twice.
-function decided({ reader, institution, purpose, lines }, readers) {
+function decided({ reader, institution, purpose, lines }, readers, general, isOwn) {
   const from = institution ?? reader;
-  if (lines.every((one) => !one.allow)) return { key: "asked", who: reader, link: { href: `#/sharing/allow/${from}/${purpose}`, text: "allow" } };
+  const href = `#/sharing/allow/${from}/${purpose}`;
+  const isRefused = lines.every((one) => !one.allow);
+  // A request for whole compartments says nothing about which records exist, so a representative may learn of it too.
+  const asksForCategories = lines.some((one) => !one.allow && one.records === null && one.compartment !== general);
+  if (asksForCategories || (isOwn && isRefused && lines.every((one) => one.compartment !== general))) {
+    return { key: "asked.sensitive", who: reader, link: { href: `${href}/sensitive`, text: "allow" } };
+  }
+  if (isRefused) return { key: "asked", who: reader, link: { href, text: "allow" } };
   const isFirst = !readers.has(from);
   readers.add(from);
   const isTold = lines.some((one) => one.basis === "break-glass" || one.basis === "legal-mandate");

@@ -45,7 +45,8 @@ export function preview(facts, after, id, purposes = undefined, otherwise = "sha
 }
 
 class Form extends Part {
-  static properties = { facts: { attribute: false }, names: { attribute: false }, effect: {}, chosen: {}, purpose: {} };
+  static properties = { facts: { attribute: false }, names: { attribute: false }, effect: {}, chosen: {}, purpose: {},
+    wantsSensitive: { attribute: false } };
 
   constructor() {
     super();
@@ -58,6 +59,8 @@ class Form extends Part {
     this.chosen = "";
     /** For which somebody asked, where it is not the usual one. */
     this.purpose = "";
+    /** Whether a clinician has requested the restricted documents and sensitive categories. */
+    this.wantsSensitive = false;
   }
 
   render() {
@@ -90,7 +93,7 @@ class Form extends Part {
       </select></label>`;
   }
 
-  // Sensitive classes stand apart, and none is chosen to begin with.
+  // Sensitive classes stand apart, and none is chosen to begin with, unless they were requested.
   #what() {
     const { facts } = this;
     const box = (one, checked) => html`<label class="check"><input type="checkbox" name="compartment" value=${one} ?checked=${checked}>
@@ -98,8 +101,11 @@ class Form extends Part {
     const sensitive = facts.isOwn ? facts.compartments.filter((one) => !facts.general.includes(one)) : [];
     return html`<fieldset><legend>${t("sharing.form.what")}</legend>
       ${facts.general.map((one) => box(one, true))}
-      ${sensitive.length ? html`<details><summary>${t("sharing.form.sensitive")}</summary>
-        ${sensitive.map((one) => box(one, false))}</details>` : nothing}
+      ${sensitive.length ? html`<details ?open=${this.wantsSensitive}><summary>${t("sharing.form.sensitive")}</summary>
+        ${this.wantsSensitive ? html`<p>${t("sharing.form.requested")}</p>` : nothing}
+        ${sensitive.map((one) => box(one, this.wantsSensitive))}
+        <p class="soft">${t("sharing.form.unsorted")}</p></details>` : nothing}
+      ${this.wantsSensitive && !facts.isOwn ? html`<p>${t("sharing.form.requested.theirs")}</p>` : nothing}
     </fieldset>`;
   }
 

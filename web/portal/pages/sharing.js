@@ -1,5 +1,6 @@
 // Who may read the records: what the patient decided, what the network's rules allow beside that, and how both are changed.
 // `#/sharing/block/<id>` and `#/sharing/allow/<id>/<purpose>` come with the question for somebody already open.
+// `…/<purpose>/sensitive` also selects the restricted documents and sensitive categories.
 
 import { html, nothing } from "lit";
 import { deny, grant, revoke } from "../../client/consents.js";
@@ -17,7 +18,7 @@ import { consentText, lengthText, untilText, whatText } from "./sharing-words.js
 
 class Sharing extends Page {
   async load() {
-    const [act, id = "", purpose = ""] = this.path;
+    const [act, id = "", purpose = "", extent = ""] = this.path;
     const isAsked = ["allow", "block"].includes(act) && /^[0-9a-f]{32}$/.test(id);
     this.facts = await factsOf(this.session, this.patient, isAsked ? [id] : []);
     const others = [...this.facts.people.keys()].filter((one) => one !== this.patient);
@@ -26,7 +27,7 @@ class Sharing extends Page {
     if (!isAsked) return;
     this.path = [];
     history.replaceState(null, "", "#/sharing"); // or going back would ask again
-    this.#decide(act === "allow" ? "permit" : "deny", id, purpose);
+    this.#decide(act === "allow" ? "permit" : "deny", id, purpose, extent === "sensitive");
   }
 
   view() {
@@ -43,13 +44,13 @@ class Sharing extends Page {
       ${blocked.length ? html`<h2>${t("sharing.blocked")}</h2>${this.#consents(blocked, "", "sharing.unblock")}` : nothing}
       ${this.#rules()}
       ${over.length ? html`<details><summary>${t("sharing.over", { count: over.length })}</summary>
-        <ul class="rows">${over.reverse().map((one) => html`<li class="soft">${this.#sentence(one)} ${t(`sharing.over.${one.standing}`)}</li>`)}</ul>
+        <ul class="rows">${over.reverse().map((one) => html`<li class="soft" data-consent=${one.consent}>${this.#sentence(one)} ${t(`sharing.over.${one.standing}`)}</li>`)}</ul>
       </details>` : nothing}`;
   }
 
   #consents(consents, none, change) {
     if (!consents.length) return html`<p class="soft">${t(none)}</p>`;
-    return html`<ul class="rows">${consents.map((one) => html`<li class="act"><p>${this.#sentence(one)}</p>
+    return html`<ul class="rows">${consents.map((one) => html`<li class="act" data-consent=${one.consent}><p>${this.#sentence(one)}</p>
       <button class="quiet" @click=${() => this.#revoke(one, change)}>${t(change)}</button></li>`)}</ul>`;
   }
 
@@ -72,7 +73,7 @@ class Sharing extends Page {
       <h2>${t("sharing.rules")}</h2>
       <p class="soft">${t(isOwn ? "sharing.rules.why" : "sharing.rules.theirs")}</p>
       <ul class="rows">
-        ${policy.length ? html`<li class="act"><div>
+        ${policy.length ? html`<li class="act" data-rule="policy"><div>
           <p>${t(key(preferences.opt_out ? "sharing.policy.out" : "sharing.policy"), { why: listed(policy.map(purposeText)) })}</p>
           ${preferences.opt_out ? nothing : treatments.map((one) => html`<p>${sentence(key("sharing.treats"),
             { who: name(this.session, one.institution), until: untilText(one.until) })}
@@ -90,21 +91,23 @@ class Sharing extends Page {
   }
 
   #choice(which, isOut) {
-    return html`<button class="quiet" @click=${() => this.#prefer(which, !isOut)}>${t(`sharing.${which}.${isOut ? "back" : "refuse"}`)}</button>`;
+    return html`<button class="quiet" data-rule=${which} @click=${() => this.#prefer(which, !isOut)}>${t(`sharing.${which}.${isOut ? "back" : "refuse"}`)}</button>`;
   }
 
   /** @param {"permit" | "deny"} effect */
-  async #decide(effect, id = "", purpose = "") {
+  async #decide(effect, id = "", purpose = "", wantsSensitive = false) {
     const title = t(effect === "permit" ? "sharing.allow" : "sharing.block");
     const { facts, patient, session } = this;
+    let consent = "";
     const done = await sign({ title, button: t(`sharing.sign.${effect}`), danger: effect === "deny",
-      shows: html`<cs-sharing-form .facts=${facts} .names=${this.names} .effect=${effect} .chosen=${id} .purpose=${purpose}></cs-sharing-form>
+      shows: html`<cs-sharing-form .facts=${facts} .names=${this.names} .effect=${effect} .chosen=${id} .purpose=${purpose}
+        .wantsSensitive=${wantsSensitive}></cs-sharing-form>
         ${effect === "deny" ? html`<p class="soft">${t("sharing.block.limits")}</p>` : nothing}`,
-      act: (given) => {
+      act: async (given) => {
         const { compartments, ...change } = wanted(given, facts, effect);
-        return effect === "permit" ? grant(session, { ...change, compartments, patient }) : deny(session, { ...change, patient });
+        consent = await (effect === "permit" ? grant(session, { ...change, compartments, patient }) : deny(session, { ...change, patient }));
       } });
-    if (done) this.reload();
+    if (done) this.reload(`[data-consent="${consent}"]`);
   }
 
   async #revoke(consent, change) {
@@ -112,7 +115,7 @@ class Sharing extends Page {
     const after = { ...facts, consents: facts.consents.filter((one) => one !== consent) };
     await this.#sign({ title: t(change), button: t(change), act: () => (this.#isGuest(consent) ? dismiss(session, consent.grantee) : revoke(session, consent.consent)),
       shows: html`<p>${this.#sentence(consent)}</p><h3>${t("sharing.form.effect")}</h3>
-        ${consent.grantee ? preview(facts, after, consent.grantee, consent.purposes ?? undefined) : nothing}` });
+        ${consent.grantee ? preview(facts, after, consent.grantee, consent.purposes ?? undefined) : nothing}` }, `[data-consent="${consent.consent}"]`);
   }
 
   async #endTreatment(treatment) {
@@ -120,7 +123,7 @@ class Sharing extends Page {
     const after = { ...facts, treatments: facts.treatments.filter((one) => one !== treatment) };
     await this.#sign({ title: t("sharing.treats.end"), button: t("sharing.treats.end"),
       act: () => session.act("treatment.end", { relationship: treatment.relationship }),
-      shows: html`<p>${name(session, treatment.institution)}</p>${preview(facts, after, treatment.institution)}` });
+      shows: html`<p>${name(session, treatment.institution)}</p>${preview(facts, after, treatment.institution)}` }, "[data-rule=policy]");
   }
 
   async #prefer(which, isOut) {
@@ -130,11 +133,11 @@ class Sharing extends Page {
     const readers = which === "opt_out" ? [...new Set(facts.treatments.map((one) => one.institution))] : [];
     await this.#sign({ title: t(`sharing.${which}.title`), button, act: () => setPreferences(session, { [which]: isOut }),
       shows: html`<p>${t(`sharing.${which}.${isOut ? "refuse" : "back"}.means`)}</p>
-        ${readers.map((one) => html`<p>${name(session, one)}</p>${preview(facts, after, one)}`)}` });
+        ${readers.map((one) => html`<p>${name(session, one)}</p>${preview(facts, after, one)}`)}` }, `[data-rule=${which}]`);
   }
 
-  async #sign(what) {
-    if (await sign(what)) this.reload();
+  async #sign(what, changed) {
+    if (await sign(what)) this.reload(changed);
   }
 }
 customElements.define("cs-sharing", Sharing);

@@ -61,8 +61,9 @@ export class Page extends Part {
     return "";
   }
 
-  /** Load again, such as after a change or from "Try again". */
-  async reload() {
+  /** Load again, such as after a change or from "Try again". `changed` is a selector for what then gets the focus. */
+  async reload(changed = "") {
+    const isRepeated = this.hasUpdated;
     [this.loading, this.refusal] = [true, null];
     try {
       await this.load();
@@ -71,6 +72,21 @@ export class Page extends Part {
       this.refusal = error;
     }
     this.loading = false;
+    if (isRepeated) await this.#restoreFocus(changed);
+  }
+
+  // Loading replaces the control that had the focus. If the reader has moved on meanwhile, the focus stays there.
+  async #restoreFocus(selector) {
+    await this.updateComplete;
+    const isUnclaimed = document.activeElement === document.body || (selector && document.activeElement?.matches("h1"));
+    if (!this.isConnected || !isUnclaimed) return;
+    /** @type {HTMLElement | null} */
+    const target = (selector && this.querySelector(selector)) || document.querySelector("main h1");
+    if (!target) return;
+    const details = target.closest("details");
+    if (details) details.open = true;
+    if (target.tabIndex < 0) target.tabIndex = -1;
+    target.focus();
   }
 
   render() {
