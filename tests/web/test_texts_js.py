@@ -28,14 +28,16 @@ USED = re.compile(r"""\bt\("([\w.]+)\"""")
 def test_all_languages_say_the_same(node_program: Path) -> None:
     english, german = (texts_in(language, node_program) for language in ("en", "de"))
     assert german == english
-    scripts = [COMMENT.sub("", path.read_text("utf-8")) for place in PLACES for path in place.rglob("*.js")]
+    scripts = [
+        COMMENT.sub("", path.read_text("utf-8")) for place in PLACES for path in place.rglob("*.[jt]s")
+    ]
     used = {key for script in scripts for key in USED.findall(script)}
     assert sorted(used - english.keys()) == []
 
 
 def texts_in(language: str, node_program: Path) -> dict[str, set[str]]:
     """The values that each text is filled with, by its key."""
-    files = [str(path) for place in PLACES for path in sorted(place.rglob(f"texts/{language}.js"))]
+    files = [str(path) for place in PLACES for path in sorted(place.rglob(f"texts/{language}.[jt]s"))]
     command = [str(node_program), "--input-type=module", "--eval", ALL, json.dumps(files)]
     found = json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout)
     return {key: set(re.findall(r"\{\w+\}", json.dumps(text))) for key, text in found.items()}

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
 WEB = Path(__file__).resolve().parents[2] / "web"
+TYPESCRIPT = re.compile(r"[^(]+(?<!\.d)\.ts\(")
 
 
 def test_the_scripts_keep_their_types(node_program: Path, web_packages: None) -> None:
@@ -13,4 +15,6 @@ def test_the_scripts_keep_their_types(node_program: Path, web_packages: None) ->
     done = subprocess.run(
         [str(node_program), str(compiler), "--project", str(WEB)], capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, done.stdout
+    # TypeScript files are written for strict mode, in which `scripts/check` checks them.
+    errors = [line for line in done.stdout.splitlines() if "error TS" in line and not TYPESCRIPT.match(line)]
+    assert (errors, done.stderr) == ([], "")

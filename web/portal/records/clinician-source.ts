@@ -58,6 +58,8 @@ export class ClinicianSource extends ChartSource {
   readonly shift: Shift;
   /** Whether a record that the institution writes now counts as confirmed. */
   hasWriteBasis = true;
+  /** The FHIR IDs of the documents that were released from this page. A document keeps its ID across versions. */
+  readonly released = new Set<unknown>();
 
   readonly #room: Staffroom;
   readonly #headers: Record<string, string>;
@@ -66,12 +68,14 @@ export class ClinicianSource extends ChartSource {
   #reportedMark = "";
   #updatedMs = 0;
   #hasFirstTypes = false;
-  #hasOpened = false;
+  /** Only the first load of a chart is the clinician's own request, which the ledger may refuse. */
+  #hasOpened: boolean;
   #isOffline = false;
 
-  constructor(shift: Shift, patient: string, purpose: string) {
+  constructor(shift: Shift, patient: string, purpose: string, isRequested: boolean) {
     super("clinician", shift.session, patient, purpose);
     this.shift = shift;
+    this.#hasOpened = !isRequested;
     this.#room = new Staffroom(shift.fhir);
     this.#headers = { "Purpose-Of-Use": purpose };
   }
@@ -199,6 +203,7 @@ export class ClinicianSource extends ChartSource {
     for (const { resource } of [...files, record]) {
       await this.shift.fhir.ask("PATCH", `${resource.resourceType}/${String(resource.id)}`, { resource: { meta: { security: [RELEASED] } }, headers });
     }
+    this.released.add(record.resource.id);
     for (let attempt = 0; attempt < RELEASE_ATTEMPTS; attempt++) {
       if (this.releasedVersion(record)) return true;
       await pause(RELEASE_PAUSE_MS);
@@ -235,12 +240,16 @@ function recordOf(resource: Resource, fullUrl: string, sensitive: ReadonlySet<st
 
 const sources = new WeakMap<Shift, Map<string, ClinicianSource>>();
 
-/** Returns a patient's chart for a clinician. It forgets its records a few seconds after its last subscriber has left. */
-export function clinicianSource(shift: Shift, patient: string, purpose = "TREAT"): ClinicianSource {
+/**
+ * Returns a patient's chart for a clinician. It forgets its records a few seconds after its last subscriber has left.
+ *
+ * A page that only consults the chart passes `isRequested: false`, so that the access log shows no refusal.
+ */
+export function clinicianSource(shift: Shift, patient: string, purpose = "TREAT", { isRequested = true } = {}): ClinicianSource {
   const open = sources.get(shift) ?? new Map<string, ClinicianSource>();
   sources.set(shift, open);
   const key = `${patient}/${purpose}`;
-  const source = open.get(key) ?? new ClinicianSource(shift, patient, purpose);
+  const source = open.get(key) ?? new ClinicianSource(shift, patient, purpose, isRequested);
   open.set(key, source);
   return source;
 }

@@ -22,7 +22,7 @@ class ReleaseElement extends SourceElement<ClinicianSource> {
 
   override render() {
     const { source, record, status } = this;
-    if (source.reader !== "clinician" || (!status && !source.canRelease(record))) return nothing;
+    if (source.reader !== "clinician" || !(source.canRelease(record) || source.released.has(record.resource.id))) return nothing;
     const released = source.releasedVersion(record);
     const result = released ? this.#result(released) : status === "pending" ? "pending" : "";
     return html`<div class="release">

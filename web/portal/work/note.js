@@ -9,6 +9,9 @@ import { moment, t } from "../parts/language.js";
 import { short } from "../parts/names.js";
 import { Page } from "../parts/page.js";
 import { LOGGED_OUT } from "../parts/refusal.js";
+import { clinicianSource } from "../records/clinician-source.ts";
+import { SourceController } from "../records/controller.ts";
+import "../records/release.ts";
 import { ELSEWHERE, Keeper } from "./note-keeper.js";
 import { banner, entitle, patientOf } from "./patient.js";
 
@@ -32,6 +35,11 @@ class Note extends Page {
     this.whose = null;
     /** @type {Keeper} */
     this.keeper = null;
+    /** The chart, which shows the recorded note and whether it will count as confirmed. @type {import("../records/clinician-source.ts").ClinicianSource | null} */
+    this.source = null;
+    /** The identifier of the note that was recorded. */
+    this.identifier = "";
+    new SourceController(this, () => this.source);
   }
 
   async load() {
@@ -40,6 +48,7 @@ class Note extends Page {
     this.keeper ??= new Keeper(room, id, () => (this.keeping = this.keeper.state));
     const [whose, kept] = await Promise.all([patientOf(this.shift, room, id, purpose), this.keeper.begin()]);
     [this.whose, this.text] = [whose, kept];
+    this.source = clinicianSource(this.shift, id, whose.purpose || undefined, { isRequested: false });
     room.attend(whose, whose.purpose).catch(() => {}); // handing over can do without
   }
 
@@ -84,7 +93,10 @@ class Note extends Page {
       if (this.keeper.refusal || (await this.keeper.isBehind())) return; // the page says why
       require(this.keeper.kept?.text === this.text, "rpc.unreachable", this.shift.fhir.base); // what is recorded is what stands here
       // Who heard no answer records again: the same note is there once.
-      this.isShown = await record(this.shift.fhir, documentOf(this.whose.id, this.shift, this.keeper.kept), this.whose.purpose);
+      const note = documentOf(this.whose.id, this.shift, this.keeper.kept);
+      this.isShown = await record(this.shift.fhir, note, this.whose.purpose);
+      this.identifier = note.identifier[0].value;
+      await this.source.refresh();
       this.recordedMs = Date.now();
       await this.keeper.end();
     } catch (error) {
@@ -99,6 +111,7 @@ class Note extends Page {
     if (this.recordedMs) {
       return html`${banner(this.whose)}<p class="told" role="status">${t("note.recorded", { name: name || short(id), when: moment(this.recordedMs) })}
           ${this.isShown ? nothing : t("note.later")}</p>
+        ${this.#release()}
         <div class="buttons"><a class="button" href="#/chart/${[id, purpose].filter(Boolean).join("/")}">${t("note.chart")}</a>
           <a class="button second" href="#/handover/${id}">${t("note.handover")}</a></div>`;
     }
@@ -106,6 +119,7 @@ class Note extends Page {
     const isElsewhere = this.#isElsewhere;
     return html`${banner(this.whose)}
       <form class="note" @submit=${(event) => this.#record(event)}>
+        <p class="chart-notice">${t("note.restricted")} ${this.source.hasWriteBasis ? nothing : t("note.unconfirmed")}</p>
         <label>${t("note.label", { name: name || short(id) })}
           <textarea rows="12" required autofocus .value=${this.text} ?disabled=${this.busy} aria-describedby="note-kept"
             @input=${(event) => this.#type(event.target.value)} @blur=${() => this.keeper.flush()}></textarea></label>
@@ -118,6 +132,11 @@ class Note extends Page {
         <div class="buttons"><button ?disabled=${this.busy || isElsewhere}>${this.busy ? t("shell.working") : t("note.record")}</button>
           ${this.text ? html`<button type="button" class="quiet" ?disabled=${this.busy} @click=${() => this.#discard()}>${t("note.discard")}</button>` : nothing}</div>
       </form>`;
+  }
+
+  #release() {
+    const note = this.source.records.find(({ resource }) => resource.identifier?.[0]?.value === this.identifier);
+    return note ? html`<cs-release .source=${this.source} .record=${note}></cs-release>` : nothing;
   }
 
   updated() {

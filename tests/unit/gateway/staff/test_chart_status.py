@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from consilium.client.operations.consent import consent
+from consilium.client.operations.network.history import events_of
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.contracts.access import accounting
+from consilium.contracts.kernel.classes import RESTRICTED
+from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
 from consilium.gateway.staff import chart_status
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, network
 from tests.unit.gateway.charts.test_cache import charts_of, permit, record
 
@@ -59,3 +68,115 @@ async def test_the_mark_changes_with_what_may_be_read(care: MemoryNetwork) -> No
         await care.tick()
         charts.close_of(care.petra.identity)
         assert await mark() == ""
+
+
+@asynccontextmanager
+async def portal(care: MemoryNetwork, charts: OpenCharts, session: Session):
+    """Yield a function that opens Petra's chart as the portal does, or polls it if it gets no argument."""
+
+    class Askers:
+        async def asker(self, token: str) -> FhirRequester:
+            return FhirRequester(session)
+
+    async with TestClient(TestServer(application(chart_status.routes(Askers(), charts)))) as http:
+
+        async def call(**body: Any) -> dict[str, Any]:
+            path, headers = f"/staff/charts/{care.petra.identity.hex()}", {"Authorization": "Bearer dora"}
+            async with http.request(
+                "POST" if body else "GET", path, json=body or None, headers=headers
+            ) as answer:
+                return {"status": answer.status, **await answer.json(content_type=None)}
+
+        yield call
+
+
+async def decisions(care: MemoryNetwork) -> list[list[bool]]:
+    """Return, for each request in Petra's access log, whether each of its lines was allowed."""
+    events = [one.event async for one in events_of(care.rpc, [accounting.DECIDED.name], care.petra.identity)]
+    return [
+        [line.allow for line in codec.decode(one.data, accounting.AccessDecided, 10**6).lines]
+        for one in events
+    ]
+
+
+async def test_the_scope_follows_the_consent_and_no_refusal_is_logged(care: MemoryNetwork) -> None:
+    charts = charts_of(care)
+    general = await permit(care, care.petra)
+    async with portal(care, charts, care.south) as call:
+        empty = await call(automated=False)
+        assert empty["scope"] == {"general": "all", "sensitive": "none"}
+        assert (empty["incomplete"], empty["write_basis"]) == (False, False)
+
+        await record(care, care.petra, "DocumentReference", RESTRICTED)
+        charts.close_all()
+        assert await call(automated=False) == empty  # Nothing reveals the restricted document.
+
+        await record(care, care.petra)
+        charts.note_news(care.petra.identity)
+        before = await decisions(care)
+        assert [(await call())["outdated"] for _ in range(3)] == [True] * 3
+        assert (await call(automated=True))["mark"] != empty["mark"]
+        assert not (await call())["outdated"]
+        await call(automated=True)
+        assert await decisions(care) == [*before, [True]]
+
+        class_map = await records.class_map_from(care.patient, care.petra)
+        restricted = await permit(care, care.petra, compartments=[class_map.compartment(RESTRICTED)])
+        opened = await call(automated=True)
+        assert opened["scope"] == {"general": "all", "sensitive": "some"}
+        assert await decisions(care) == [*before, [True], [True]]
+        assert opened["incomplete"]  # A restricted record needs two custodians, and this network has one.
+
+        for given in (general, restricted):
+            await consent.revoke(care.patient, given)
+        charts.close_of(care.petra.identity)
+        ended = await call(automated=True)
+        assert (ended["mark"], ended["scope"]) == ("", {"general": "none", "sensitive": "none"})
+        assert all(all(lines) for lines in await decisions(care))
+
+        assert await call(automated=False) == ended
+        assert (await decisions(care))[-1] == [False]  # The clinician's own attempt is logged.
+        assert (await call(automated="yes"))["status"] == 400
+
+
+@pytest.mark.parametrize("code", ["rpc.unreachable", "custodian.disabled"])
+async def test_a_partial_chart_is_reported_as_incomplete(care: MemoryNetwork, monkeypatch, code: str) -> None:
+    await record(care, care.petra)
+    await record(care, care.petra, "AllergyIntolerance")
+    await permit(care, care.petra)
+    monkeypatch.setattr("consilium.client.operations.charts.charts.SLICE_RECORDS", 1)
+    release = care.rpc.release
+
+    async def fail_afterwards(*arguments, **options):
+        monkeypatch.setattr(care.rpc, "release", release)
+        released = await release(*arguments, **options)
+        care.rpc.fail["release"] = [Refused(code)]
+        return released
+
+    monkeypatch.setattr(care.rpc, "release", fail_afterwards)
+    async with portal(care, charts_of(care), care.south) as call:
+        partial = await call(automated=False)
+        assert partial["incomplete"]
+        assert partial["mark"]
+        whole = await call(automated=True)
+        assert not whole["incomplete"]
+        assert whole["mark"] != partial["mark"]
+
+
+async def test_an_outage_is_not_reported_as_a_missing_consent(care: MemoryNetwork) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    care.rpc.fail["release"] = [Refused("rpc.unreachable")]
+    async with portal(care, charts_of(care), care.south) as call:
+        opened = await call(automated=False)
+        assert (opened["mark"], opened["incomplete"], opened["scope"]["general"]) == ("", True, "all")
+
+
+async def test_a_large_record_is_listed(care: MemoryNetwork, monkeypatch) -> None:
+    large = await record(care, care.petra)
+    await permit(care, care.petra)
+    monkeypatch.setattr("consilium.client.operations.charts.charts.WHOLE_BYTES_MAX", 16)
+    async with portal(care, charts_of(care), care.south) as call:
+        opened = await call(automated=False)
+        assert [one["record"] for one in opened["large"]] == [large.hex()]
+        assert not opened["incomplete"]

@@ -40,6 +40,8 @@ export default {
   "note.lead": "Sie kommt in die Akte der Person, die hier steht, und in keine andere.",
   "note.label": "Notiz zu {name}",
   "note.keeps": "Was Sie tippen, bewahrt Ihre Einrichtung auf, nur für Sie, bis Sie es eintragen.",
+  "note.restricted": "Notizen sind geschützt: Sorgeberechtigte können sie nicht lesen, und andere Einrichtungen brauchen eine besondere Einwilligung. Nach dem Eintragen können Sie diese Notiz mit einem Klick als allgemein freigeben.",
+  "note.unconfirmed": "Für Ihre Einrichtung ist keine Behandlung dieser Person verzeichnet. Die Notiz gilt daher als unbestätigt, bis die Person sie bestätigt.",
   "note.typing": "Sie tippen …",
   "note.kept": "Aufbewahrt. Sie können gehen und später an jedem Computer hier weiterschreiben.",
   "note.away": "Noch nicht aufbewahrt: Niemand antwortet. Es wird von selbst wieder versucht; lassen Sie das Fenster offen.",

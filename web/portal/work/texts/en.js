@@ -40,6 +40,8 @@ export default {
   "note.lead": "The note is added only to the chart of the patient shown below.",
   "note.label": "Note about {name}",
   "note.keeps": "Your draft is saved at your institution. Only you can see it until you record it.",
+  "note.restricted": "Notes are restricted: guardians cannot read them, and other institutions need a special consent. After recording this note, you can release it as general with one click.",
+  "note.unconfirmed": "Your institution has no recorded treatment of this patient, so the note will be marked as unconfirmed until the patient confirms it.",
   "note.typing": "Typing …",
   "note.kept": "Draft saved. You can continue later on any computer here.",
   "note.away": "Draft not saved yet, because the server is not responding. Leave this window open while the page retries.",
