@@ -94,6 +94,8 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.staff_actions import Act, Desk
+    from consilium.appkit.stores import StoreLocation
+    from consilium.config.loader import Config
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
     from consilium.runtime.files import (
         SECRET_MODE,
@@ -120,6 +122,7 @@ __all__ = [
     "Application",
     "Bind",
     "Budget",
+    "Config",
     "Currency",
     "Desk",
     "Earned",
@@ -148,6 +151,7 @@ __all__ = [
     "Stage",
     "Standing",
     "Store",
+    "StoreLocation",
     "TakeVoucher",
     "Teller",
     "Waits",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
@@ -28,12 +28,15 @@ def open_database(config: Config, wallet: Wallet) -> Database:
     return _open(data, keys, config.folder, wallet.encryption_secret, config, wallet)
 
 
-def open_at(path: Path, schema: StoreSchema, wallet: Wallet | None = None) -> Database:
+def open_at(
+    path: Path, schema: StoreSchema, wallet: Wallet | None = None, legacy_paths: Iterable[Path] | None = None
+) -> Database:
     """Open the database for a store that a caller names by its path in an earlier release, and prepare the store.
 
     If the path is directly in a node's folder, this is the institution's database, and the wallet defaults to the
     node's. Any other path gets an SQLite database of its own in the folder `<path>.database`, which a key file in
-    that folder protects. An earlier release's file at the path is imported. This call blocks.
+    that folder protects. An earlier release's files at `legacy_paths`, or else its file at the path, are imported. This
+    call blocks.
 
     Raises:
         Refused: `database.*`, `config.*` or `wallet.*`.
@@ -47,7 +50,7 @@ def open_at(path: Path, schema: StoreSchema, wallet: Wallet | None = None) -> Da
         database = _open_standalone(path.with_name(f"{path.name}.{FOLDER}"), wallet)
     with ExitStack() as on_failure:
         on_failure.enter_context(database)
-        database.prepare(schema, [path])
+        database.prepare(schema, [path] if legacy_paths is None else legacy_paths)
         on_failure.pop_all()
     return database
 

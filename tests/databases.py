@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import psutil
 import pytest
@@ -152,3 +153,25 @@ def database(database_url, tmp_path):
         institution_config(tmp_path / "institution", database_url), Wallet.create("")
     ) as opened:
         yield opened
+
+
+def store_location(database, name: str):
+    """Return the location with which a command of the database's institution opens an application's store."""
+    from consilium.appkit import StoreLocation
+
+    node = SimpleNamespace(folder=database.folder, institution=lambda: database.wallet)
+    return StoreLocation(database.folder / name, node)
+
+
+def leaked(database, schema, *canaries: bytes) -> list[bytes]:
+    """Return the canaries that appear in a store's rows, or in a file in the institution's folder."""
+    with database.read() as transaction:
+        values = [
+            value for table in schema.tables for row in transaction.execute(table.select()) for value in row
+        ]
+    assert values
+    found = [value if isinstance(value, bytes) else str(value).encode() for value in values]
+    # Another process reads the files, because closing a file would release SQLite's locks on it.
+    command = ["find", database.folder, "-type", "f", "-print", "-exec", "cat", "{}", "+"]
+    found.append(subprocess.run(command, capture_output=True, check=True).stdout)
+    return [one for one in canaries if any(one in value or one.hex().encode() in value for value in found)]

@@ -1,0 +1,79 @@
+"""Find and open the database that holds an application's store. Importing this module does not import SQLAlchemy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.client.wallet import Wallet
+from consilium.config.layout import CONFIG_FILE
+from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:
+    from consilium.client.session import Session
+    from consilium.database import Database, StoreSchema
+
+
+@dataclass(frozen=True, slots=True)
+class StoreLocation:
+    """The path by which a caller names a store, and the means to open its database.
+
+    A path directly in a node's folder stands for the institution's database. Any other path stands for a separate
+    SQLite database in the folder `<path>.database`.
+
+    Attributes:
+        path: The store's path. An earlier release kept its files there.
+        node: The command's node, which can prompt for its wallet's passphrase.
+        signer: A wallet that is already open. If it is the institution's, the node's wallet is not opened again.
+    """
+
+    path: Path
+    node: Node | None = None
+    signer: Wallet | None = field(default=None, repr=False)
+
+    @classmethod
+    def of(cls, session: Session, node: Node, name: str, given: Path | None = None) -> StoreLocation:
+        """Return the location that a command uses: `given`, or else `name` in the node's or the current folder."""
+        return cls(given or (folder_of(node) or Path()) / name, node, session.wallet)
+
+    @property
+    def is_in_node_folder(self) -> bool:
+        """Whether the store is in an institution's database."""
+        return (self.path.parent / CONFIG_FILE).is_file()
+
+    def open(self, schema: StoreSchema, legacy_paths: Iterable[Path] | None = None) -> Database:
+        """Open the database and prepare the store. This call blocks, and the caller closes the database.
+
+        Args:
+            schema: The store.
+            legacy_paths: The files of an earlier release to import and destroy. The default is `path`.
+
+        Raises:
+            Refused: `database.*`, `config.*`, `wallet.*` or `cli.no_passphrase`.
+        """
+        from consilium.database import open_at
+        from consilium.database.layout import ID_FILE
+
+        files = None if legacy_paths is None else list(legacy_paths)
+        folder = None if self.node is None else folder_of(self.node)
+        if self.node is None or folder is None or folder.resolve() != self.path.parent.resolve():
+            return self._tidied(open_at(self.path, schema, None, files))
+        # Only an existing database can tell whether the signer owns it.
+        if self.signer is not None and (folder / ID_FILE).exists():
+            try:
+                return self._tidied(open_at(self.path, schema, self.signer, files))
+            except Refused as refusal:
+                if refusal.code != "database.foreign":
+                    raise
+        return self._tidied(open_at(self.path, schema, self.node.institution(), files))
+
+    def _tidied(self, database: Database) -> Database:
+        """Remove an earlier release's folder from the node's folder if the import has emptied it."""
+        if database.config is not None:
+            with suppress(OSError):
+                self.path.rmdir()
+        return database

@@ -1,0 +1,40 @@
+"""A command opens the institution's database with the institution's wallet, whoever signs."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from consilium.appkit import StoreLocation
+from consilium.client.wallet import Wallet
+from consilium.database import StoreSchema, open_database
+from tests.databases import institution_config
+
+SCHEMA = StoreSchema("empty")
+
+
+class Node:
+    def __init__(self, folder):
+        self.folder, self.wallet, self.opened = folder, Wallet.create(""), 0
+
+    def institution(self):
+        self.opened += 1
+        return self.wallet
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_only_the_institutions_wallet_creates_and_opens_its_database(tmp_path, is_own):
+    config, node = institution_config(tmp_path), Node(tmp_path)
+    session = SimpleNamespace(wallet=node.wallet if is_own else Wallet.create(""))
+    for _ in range(2):
+        StoreLocation.of(session, node, "notes").open(SCHEMA).close()
+    assert node.opened == (1 if is_own else 2)
+    open_database(config, node.wallet).close()
+
+
+def test_another_path_gets_a_separate_database(tmp_path):
+    institution_config(tmp_path / "node")
+    node = Node(tmp_path / "node")
+    location = StoreLocation.of(SimpleNamespace(wallet=node.wallet), node, "notes", tmp_path / "mine")
+    with location.open(SCHEMA) as database:
+        assert (location.is_in_node_folder, database.folder) == (False, tmp_path / "mine.database")
+    assert node.opened == 0
