@@ -57,9 +57,8 @@ BAD_SLIP: Final = Refusal(
 )
 BOOK_UNUSABLE: Final = Refusal(
     "claims.book_unusable",
-    "The institution's local claims database cannot be read or written.",
-    "Fix the cause that the message gives, such as a full disk, a missing folder or permissions, or restore "
-    "a backup.",
+    "A separate claims database cannot be created at this path.",
+    "Give `--book` a file name in an existing folder.",
 )
 FOR_THE_FUTURE: Final = Refusal(
     "claims.for_the_future",

@@ -9,6 +9,8 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("claims.sqlite", "Member cards, claim documents and adjudications."),),
+    stores=(
+        Store("claims.sqlite", "Member cards, claim documents and adjudications.", schema="database.schema"),
+    ),
     demo="demo",
 )

@@ -12,7 +12,7 @@ from typing import Annotated, Final
 
 import typer
 
-from consilium.appkit import Node, argument, codes_in, folder_of, option
+from consilium.appkit import Node, StoreLocation, argument, codes_in, option
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import PAYMENTS, is_over
@@ -36,8 +36,8 @@ BookOption = Annotated[
     Path | None,
     option(
         "--book FILE",
-        "The institution's local claims database.",
-        show_default=f"`{BOOK_FILE}` in the node's folder, or else in the current folder",
+        "Keep the claims in a separate database, in the folder FILE.database.",
+        show_default=f"the institution's database, or without a node's folder, `{BOOK_FILE}`",
     ),
 ]
 ClaimArgument = Annotated[
@@ -127,7 +127,7 @@ def today(session: Session) -> date:
 @asynccontextmanager
 async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[ClaimsContext]:
     """Open the institution's claims database and synchronise it with the ledger."""
-    async with ClaimsDatabase(path or (folder_of(chosen) or Path()) / BOOK_FILE) as book:
+    async with ClaimsDatabase(StoreLocation.of(session, chosen, BOOK_FILE, path)) as book:
         yield await opened_with(session, book)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shutil
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,8 @@ from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Part, currency_of
 from consilium.applications.claims.cli import patient, payer as commands_payer, provider, queries
+from consilium.applications.claims.database.schema import SCHEMA
+from consilium.applications.claims.database.tables import ClaimsTables
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.tests.resources import (
@@ -49,6 +52,7 @@ from consilium.applications.claims.tests.town import (
     town,
     visit,
 )
+from consilium.database import open_at
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import START_MS, wallet_of
 from consilium.testkit.memory.commands import MemoryNode
@@ -87,7 +91,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 def begin_anew() -> None:
     """Books are of one network, and each command has another."""
     for old in Path().glob("*.sqlite*"):
-        old.unlink()
+        shutil.rmtree(old)
 
 
 class Institution(MemoryNode):
@@ -270,7 +274,8 @@ def test_a_clinic_takes_the_card_that_it_is_shown(code: str) -> None:
     clinic = Institution(CLINIC, covered_alone)
     done = clinic.type(PROVIDER, "card", code, "--called", "Coverage/9")
     assert (done["payer"], done["in_force"]) == (IDS[PLAN].hex(), True)
-    assert CARDS[PLAN].secret not in Path(BOOKS[CLINIC]).read_bytes()
+    with open_at(Path(BOOKS[CLINIC]), SCHEMA) as database, database.read() as transaction:
+        assert ClaimsTables(transaction).cover(CARDS[PLAN].look).card is None
     clinic.refuses("claims.bad_code", PROVIDER, "card", code[:-1])
     clinic.refuses("claims.unknown_card", PROVIDER, "card", CARDS[OTHER].shown.code)
 

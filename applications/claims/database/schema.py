@@ -1,0 +1,98 @@
+"""The tables of the claims store.
+
+Each `key` is a keyed hash of a ledger id, because the ids would show which claims on the chain belong to one patient.
+Coverages, claims and imported histories are encrypted under the key of the patient whom the coverage names. A payment
+settles several patients' claims, so the institution's key encrypts it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema("claims", legacy="consilium.applications.claims.database.legacy")
+
+
+def _key(name: str = "key") -> sa.Column[bytes]:
+    return sa.Column(name, sa.LargeBinary, primary_key=True)
+
+
+def _bytes(name: str) -> sa.Column[bytes]:
+    return sa.Column(name, sa.LargeBinary, nullable=False)
+
+
+def _number(name: str) -> sa.Column[int]:
+    return sa.Column(name, sa.BigInteger, nullable=False)
+
+
+def _flag(name: str) -> sa.Column[bool]:
+    return sa.Column(name, sa.Boolean, nullable=False)
+
+
+SETTINGS: Final = SCHEMA.table("settings", sa.Column("name", sa.Text, primary_key=True), _bytes("value"))
+"""The institution that owns the store, and the cursor of the synchronisation."""
+
+# The ledger cannot reconstruct the secret of a published member card, so coverages are journaled.
+COVERAGES: Final = SCHEMA.table("coverages", _key(), patient_column(), _bytes("coverage"), journaled=True)
+COVERAGE_NAMES: Final = SCHEMA.table(
+    "coverage_names",
+    _key("name"),
+    _key(),
+    patient_column(),
+    sa.Index("ix_claims_coverage_names_key", "key"),
+    journaled=True,
+)
+CLAIMS: Final = SCHEMA.table(
+    "claims",
+    _key(),
+    patient_column(),
+    _number("sequence"),
+    _bytes("coverage"),
+    _bytes("provider"),
+    _bytes("payer"),
+    _number("number"),
+    _flag("is_committed"),
+    _flag("is_open"),
+    _bytes("id"),
+    _bytes("claim"),
+    sa.Column("reply", sa.LargeBinary),
+    sa.Index("ix_claims_claims_coverage", "coverage", "provider", "number"),
+    # If `provider` came first, SQLite would prefer its index to a search by name, and read all of a provider's claims.
+    sa.Index("ix_claims_claims_payer", "is_open", "payer"),
+    sa.Index("ix_claims_claims_provider", "is_open", "provider"),
+)
+NAMES: Final = SCHEMA.table(
+    "names",
+    _key("name"),
+    _key(),
+    patient_column(nullable=True),
+    sa.Index("ix_claims_names_key", "key"),
+)
+"""The names of claims and payments."""
+STAGES: Final = SCHEMA.table(
+    "stages", _key(), patient_column(nullable=True), _flag("is_open"), sa.Column("reply", sa.LargeBinary)
+)
+"""What the last synchronisation saw of each claim, including those that could not be read."""
+UNREAD: Final = SCHEMA.table(
+    "unread", _key(), patient_column(nullable=True), _number("sequence"), _bytes("error")
+)
+PAYMENTS: Final = SCHEMA.table(
+    "payments", _key(), _number("sequence"), _flag("is_committed"), _bytes("payment")
+)
+PARTS: Final = SCHEMA.table(
+    "payment_parts",
+    _key("payment"),
+    sa.Column("place", sa.Integer, primary_key=True),
+    _key("claim"),
+    _bytes("part"),
+    sa.Index("ix_claims_payment_parts_claim", "claim"),
+)
+OUTBOX: Final = SCHEMA.table(
+    "outbox", _key(), patient_column(nullable=True), _number("sequence"), _bytes("entry")
+)
+HISTORIES: Final = SCHEMA.table(
+    "histories", _key("coverage"), _key("payer"), patient_column(), _bytes("history")
+)
