@@ -171,7 +171,5 @@ def leaked(database, schema, *canaries: bytes) -> list[bytes]:
         ]
     assert values
     found = [value if isinstance(value, bytes) else str(value).encode() for value in values]
-    # Another process reads the files, because closing a file would release SQLite's locks on it.
-    command = ["find", database.folder, "-type", "f", "-print", "-exec", "cat", "{}", "+"]
-    found.append(subprocess.run(command, capture_output=True, check=True).stdout)
+    found += [path.name.encode() + path.read_bytes() for path in database.folder.rglob("*") if path.is_file()]
     return [one for one in canaries if any(one in value or one.hex().encode() in value for value in found)]
