@@ -659,6 +659,33 @@ class LoginSection(Section, frozen=True):
     ] = False
 
 
+class TelemetrySection(Section, frozen=True):
+    """Traces and the audit feed of the gateway (docs/guides/operators/monitoring.md)."""
+
+    traces_url: Annotated[
+        str,
+        Meta(
+            max_length=1_024,
+            description="An OTLP/HTTP collector, such as http://localhost:4318/v1/traces. Empty: no traces.",
+        ),
+    ] = ""
+    audit_address: Annotated[
+        str,
+        Meta(
+            max_length=300, description='The "host:port" of a syslog server with TLS. Empty: no audit feed.'
+        ),
+    ] = ""
+    audit_ca_file: Annotated[
+        str,
+        Meta(max_length=1_024, description="A PEM file of CA certificates for it. Empty: the public CAs."),
+    ] = ""
+    audit_certificate: Annotated[
+        str,
+        Meta(max_length=1_024, description="The gateway's client certificate, if the server requires one."),
+    ] = ""
+    audit_key: Annotated[str, Meta(max_length=1_024, description="That certificate's private key.")] = ""
+
+
 class LogSection(Section, frozen=True):
     """Logs go to standard error."""
 
@@ -695,6 +722,7 @@ class Config(Section, frozen=True):
     gateway: GatewaySection
     follow: FollowSection
     login: LoginSection
+    telemetry: TelemetrySection
     log: LogSection
 
     @property
@@ -746,6 +774,7 @@ SECTIONS: Final[dict[str, type[Section]]] = {
     "gateway": GatewaySection,
     "follow": FollowSection,
     "login": LoginSection,
+    "telemetry": TelemetrySection,
     "log": LogSection,
 }
 

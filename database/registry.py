@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 BUILT_IN: Final[tuple[str, ...]] = (
     # Ingestion
     # The endpoint
+    "consilium.gateway.audit.outbox",
     # The node
     "consilium.node.services.patient_index.directory",
     # Backups

@@ -153,6 +153,41 @@ groups:
           remedy: "`GET /health` at the gateway gives the reason. If it does not answer, read the last lines of its log."
           page: docs/guides/integrators/endpoint.md#run-it
 
+      - alert: ConsiliumAuditFeedBehind
+        expr: consilium_gateway_audit_waiting > 1000
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} audit events of {{ $labels.instance }} have not reached the SIEM"
+          remedy: "The `gateway.audit_not_delivered` lines in its log give the cause."
+          page: docs/guides/operators/monitoring.md#audit-feed
+
+      - alert: ConsiliumAuditEventsLost
+        expr: increase(consilium_gateway_audit_lost_total[10m]) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} answers requests without storing their audit events"
+          remedy: "The `gateway.audit_lost` lines in its log give the cause. `consilium doctor DIR` checks the database."
+          page: docs/guides/operators/monitoring.md#audit-feed
+
+      - alert: ConsiliumConnectorBehind
+        expr: up{job="consilium-connector"} == 0 or consilium_connector_sync_age_seconds > 3600
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The connector {{ $labels.instance }} does not answer, or has not finished a sync cycle for an hour"
+          remedy: "`consilium doctor DIR` gives the last error of the hospital's FHIR server."
+          page: docs/guides/operators/monitoring.md#metrics
+
+      - alert: ConsiliumFileHandlesLow
+        expr: process_open_fds{job=~"consilium.*"} > 0.9 * process_max_fds
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has used nine tenths of its file handles"
+          remedy: "Raise the process's limit, and look for a client that does not close its connections."
+          page: docs/guides/operators/monitoring.md#metrics
+
       - alert: ConsiliumGatewayErrors
         expr: sum by (instance) (rate(consilium_gateway_responses_total{status=~"5.."}[10m])) > 0.01
         for: 15m

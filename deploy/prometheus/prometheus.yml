@@ -10,3 +10,7 @@ scrape_configs:
   - job_name: consilium-gateway
     static_configs:
       - targets: ["localhost:7300"]
+  # For a connector with `[follow] metrics_port = 7301`:
+  # - job_name: consilium-connector
+  #   static_configs:
+  #     - targets: ["localhost:7301"]

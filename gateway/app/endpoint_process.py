@@ -30,6 +30,8 @@ from consilium.gateway.app.mllp_listener import running_mllp_listener
 from consilium.gateway.app.server import InstitutionContext, serve
 from consilium.gateway.app.settings_check import validate_gateway_settings, warn_of_plain_http
 from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
+from consilium.gateway.audit.feed import AuditFeed
+from consilium.gateway.audit.syslog import SyslogServer
 from consilium.gateway.bulk.match.network_match import ReachableInstitutions
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.settings import FOLDER
@@ -38,6 +40,7 @@ from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.smart.wiring import open_smart_server
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ledger.errors import Refused
+from consilium.runtime import tracing
 from consilium.runtime.locks import folder_lock
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.net.certificate import Certificate
@@ -107,6 +110,7 @@ async def _run(
 ) -> None:
     config, section = beside.config, beside.config.gateway
     async with AsyncExitStack() as stack:
+        await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-gateway"))
         at_node = await stack.enter_async_context(connect_sidecar(beside))
         institution, road = at_node.institution, at_node.road
         asked = [await stack.enter_async_context(one.client()) for one in beside.institutions]
@@ -120,6 +124,11 @@ async def _run(
         ]
         if certificate is not None:
             own.append(asyncio.create_task(certificate.watch(), name="gateway.certificate"))
+        audit = None
+        if config.telemetry.audit_address:
+            siem = SyslogServer(config.telemetry, config.folder)
+            audit = await at_node.database.run(AuditFeed, at_node.database, siem, institution.identity)
+            own.append(asyncio.create_task(audit.run(), name="gateway.audit"))
         for task in own:
             stack.push_async_callback(end_task, task)
         if section.mllp_port:
@@ -167,7 +176,7 @@ async def _run(
         await serve(
             section,
             InstitutionContext(
-                institution, at_node.custodians, url, road, config.folder, plugins.staff_actions()
+                institution, at_node.custodians, url, road, config.folder, plugins.staff_actions(), audit
             ),
             hospital,
             askers,

@@ -16,6 +16,7 @@ from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
+from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.bulk import wiring
 from consilium.gateway.bulk.wiring import BulkOperations, Hospital
 from consilium.gateway.charts.cache import OpenCharts
@@ -88,6 +89,7 @@ class InstitutionContext:
         road: The ingestion pipeline.
         folder: The node's folder.
         desks: The applications' staff action handlers.
+        audit: The audit feed, if one is configured.
     """
 
     session: Session
@@ -96,6 +98,7 @@ class InstitutionContext:
     road: IngestionQueue
     folder: Path
     desks: StaffActionsByApplication
+    audit: AuditFeed | None = None
 
 
 def routes_of(
@@ -186,8 +189,10 @@ async def serve(
             one.heard(protocol)
 
     origins = smart.origins.also(settings.origins) if smart else settings.origins
-    app = application(routes, base=own.url, origins=origins, heard=heard)
-    add_metrics(app, lambda: _health(session.rpc, charts))
+    app = application(
+        routes, base=own.url, origins=origins, heard=heard, audit=own.audit.middleware if own.audit else None
+    )
+    add_metrics(app, lambda: _health(session.rpc, charts), *([own.audit.metrics] if own.audit else []))
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     watch = RevocationWatcher(session.rpc, session.chain_id, charts)

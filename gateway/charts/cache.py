@@ -17,6 +17,7 @@ from consilium.client.rpc import RpcClient
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.polling import PollingDetector
 from consilium.gateway.charts.records import ChartReader, ReadChart
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
@@ -101,6 +102,7 @@ class OpenCharts:
         Raises:
             Refused: `gateway.ended`, or the errors of `Charts.open`.
         """
+        request_facts.report(requester=asker, patients=[patient])
         if asker.patient is not None and asker.patient != patient:
             raise Refused("gateway.denied")
         key = (asker.whose, patient)
@@ -124,6 +126,7 @@ class OpenCharts:
         Raises:
             Refused: as `Charts.open`.
         """
+        request_facts.report(requester=asker, patients=[patient])
         key = (asker.whose, patient)
         if (running := self._opening.get(key)) is not None:
             await asyncio.wait([running])  # It may have begun before the change that the caller knows of.

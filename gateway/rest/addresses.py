@@ -10,6 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
+from consilium.formats.fhir.definitions import resource_types
 from consilium.ledger.errors import Refused
 
 ROOT: Final = "/fhir"
@@ -25,6 +26,18 @@ _PATIENT: Final = re.compile(r"[0-9a-f]{32}")
 def base_of(request: web.Request) -> str:
     """Return the base URL as the client sees it, without a trailing slash: `https://…/fhir`."""
     return request.app[BASE] or f"{request.scheme}://{request.host}{ROOT}"
+
+
+def route_of(request: web.Request) -> str:
+    """Return the template of a request's route, such as `/fhir/Observation/{id}`, or "" if no route matches.
+
+    It contains nothing that the caller chose except a resource type, so it is safe for traces and audit events.
+    """
+    if (resource := request.match_info.route.resource) is None:
+        return ""
+    route = resource.canonical.removesuffix("{slash}")
+    kind = request.match_info.get("type", "")
+    return route.replace("{type}", kind) if kind in resource_types() else route
 
 
 def self_of(request: web.Request) -> str:

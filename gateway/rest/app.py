@@ -14,12 +14,14 @@ from typing import Final, Protocol, runtime_checkable
 
 import structlog
 from aiohttp import hdrs, web
+from aiohttp.typedefs import Middleware
 
 from consilium.gateway.charts.polling import QUESTION
-from consilium.gateway.rest.addresses import BASE
+from consilium.gateway.rest.addresses import BASE, route_of
 from consilium.gateway.rest.outcomes import HttpError, kind_of, outcome, outcome_of
 from consilium.gateway.rest.responses import BODY_BYTES_MAX, encode, fhir_response
 from consilium.ledger.errors import Refused
+from consilium.runtime import tracing
 from consilium.runtime.net.abort import abort_transport
 
 ANSWERED_S: Final = 60.0
@@ -55,6 +57,7 @@ def application(
     base: str = "",
     origins: Container[str] = (),
     heard: Callable[[object], object] = lambda protocol: None,
+    audit: Middleware | None = None,
 ) -> web.Application:
     """Build the HTTP application.
 
@@ -63,15 +66,24 @@ def application(
         base: The public base URL, with `/fhir` and no trailing slash. If empty, it is derived from each request.
         origins: The web origins that CORS allows.
         heard: Called with the connection of each request.
+        audit: A middleware that sees each response before it is written.
     """
 
     @web.middleware
     async def bounded(request: web.Request, handler: _Handler) -> web.StreamResponse:
         heard(request.protocol)
-        return await _written(request, handler)
+        route = route_of(request)
+        method = request.method if route and request.method in hdrs.METH_ALL else "HTTP"
+        with tracing.span(f"{method} {route}".strip(), headers=request.headers) as attributes:
+            response = await _written(request, handler)
+            attributes |= {"http.route": route, "http.response.status_code": response.status}
+            if response.status >= 500:
+                attributes["error.type"] = str(response.status)
+            return response
 
     app = web.Application(
-        middlewares=[bounded, _cors_middleware, _error_middleware], client_max_size=BODY_BYTES_MAX
+        middlewares=[bounded, *([audit] if audit else []), _cors_middleware, _error_middleware],
+        client_max_size=BODY_BYTES_MAX,
     )
     app[BASE] = base
     app[_ORIGINS] = origins

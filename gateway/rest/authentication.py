@@ -9,6 +9,7 @@ from typing import Any, Final, Protocol
 
 from aiohttp import hdrs, web
 
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
@@ -29,7 +30,9 @@ async def authenticate_request(request: web.Request, askers: TokenResolver) -> F
 
     Raises Refused `gateway.unauthorised`, or as `for_purpose`.
     """
-    return for_purpose(await askers.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
+    requester = for_purpose(await askers.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
+    request_facts.report(requester=requester)
+    return requester
 
 
 def bearer(request: web.Request) -> str:

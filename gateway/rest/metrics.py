@@ -9,10 +9,17 @@ from aiohttp import hdrs, web
 from prometheus_client import CollectorRegistry, Counter, Gauge, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
+from consilium.runtime.process_metrics import add_process_metrics
 
-def add_metrics(app: web.Application, health: Callable[[], Awaitable[dict[str, Any]]]) -> None:
-    """Count the application's responses, and serve these counts with the figures that `health` reports."""
+
+def add_metrics(
+    app: web.Application, health: Callable[[], Awaitable[dict[str, Any]]], *others: CollectorRegistry
+) -> None:
+    """Count the application's responses, and serve these counts with the figures of `health` and `others`."""
     registry = CollectorRegistry()
+    add_process_metrics(registry)
+    for other in others:
+        registry.register(other)
     responses = Counter(
         "consilium_gateway_responses", "HTTP responses, by status code.", ["status"], registry=registry
     )

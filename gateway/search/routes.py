@@ -18,6 +18,7 @@ from aiohttp import hdrs, web
 
 from consilium.formats.fhir import definitions
 from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ROOT, TYPE, base_of
@@ -132,6 +133,7 @@ class _Searcher:
         if len(named) == 1:
             return [await self._charts.open(asker, named[0])]
         charts = await self._charts.open_many(asker, named) if named else self._charts.opened(asker)
+        request_facts.report(patients=[chart.patient for chart in charts])
         if not named and not charts:
             raise Refused("search.no_patient")
         return charts

@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 
 from consilium.client.session import new_id
 from consilium.gateway.charts.chart import Charts, Entry
+from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import decode
@@ -156,9 +157,11 @@ class ResourceWriter:
         """Queue changes as one batch, and return their record ids."""
         source = f"FHIR {(asker.application or asker.session.identity).hex()}"
         try:
-            return (await self._road.take(IngestionBatch(key, source, changes, asker.session))).records
+            records = (await self._road.take(IngestionBatch(key, source, changes, asker.session))).records
         except Refused as refusal:
             raise as_http_error(refusal) from None
+        request_facts.report(records=filter(None, records))
+        return records
 
     async def identifier(self, kind: str, record: bytes) -> str:
         """Return an accepted resource's FHIR id: its record id, or the account id for a Patient."""

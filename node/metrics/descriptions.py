@@ -7,7 +7,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from consilium.runtime.process_metrics import BUILD_INFO_HELP
+
 SERIES: Final[dict[str, str]] = {
+    "consilium_build_info": BUILD_INFO_HELP,
     "consilium_height": "Height of the newest committed block. If it stays constant for longer than a "
     "heartbeat, there is no quorum or this node is behind.",
     "consilium_blocks": "Blocks committed.",

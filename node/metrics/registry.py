@@ -22,6 +22,7 @@ from consilium.node.metrics.descriptions import named
 from consilium.node.metrics.emergency import EmergencyMetrics
 from consilium.p2p.frame import Lane
 from consilium.p2p.metrics import MeshMetrics
+from consilium.runtime.process_metrics import add_process_metrics
 from consilium.storage.vault.private_data import PrivateDataTotals
 
 CONTENT_TYPE: Final = CONTENT_TYPE_LATEST
@@ -230,6 +231,7 @@ class Metrics:
     def __init__(self) -> None:
         self.registry = CollectorRegistry(auto_describe=False)
         self._children: dict[tuple[Any, ...], Any] = {}
+        add_process_metrics(self.registry)
         self._chain()
         self._network()
         self._service()

@@ -41,6 +41,11 @@ SOUND = {
     "consilium_summary_log_alarm": "0x120",
     "consilium_log_lines_dropped_total": "0x120",
     "consilium_gateway_healthy": "1x120",
+    "consilium_gateway_audit_waiting": "0x120",
+    "consilium_gateway_audit_lost_total": "0x120",
+    "consilium_connector_sync_age_seconds": "30x120",
+    'process_open_fds{job="consilium"}': "100x120",
+    'process_max_fds{job="consilium"}': "65536x120",
     'consilium_gateway_responses_total{status="503"}': "0x120",
 }
 """What a node shows in two hours without trouble, a value a minute."""
@@ -61,6 +66,10 @@ CAUSES = {
     "ConsiliumEmergencyReviewOverdue": {"consilium_emergency_reviews_overdue": "1x120"},
     "ConsiliumReadingsUnreported": {"consilium_summary_log_alarm": "1x120"},
     "ConsiliumLogLinesLost": {"consilium_log_lines_dropped_total": "0+5x120"},
+    "ConsiliumAuditFeedBehind": {"consilium_gateway_audit_waiting": "0+100x120"},
+    "ConsiliumAuditEventsLost": {"consilium_gateway_audit_lost_total": "0+5x120"},
+    "ConsiliumConnectorBehind": {"consilium_connector_sync_age_seconds": "0+60x120"},
+    "ConsiliumFileHandlesLow": {'process_open_fds{job="consilium"}': "60000x120"},
     "ConsiliumGatewayDown": {"consilium_gateway_healthy": "0x120"},
     "ConsiliumGatewayErrors": {'consilium_gateway_responses_total{status="503"}': "0+5x120"},
 }
@@ -72,10 +81,10 @@ def _rules() -> list[dict[str, Any]]:
 
 def _series() -> set[str]:
     """As a scrape names them: docs/reference/metrics.md lists those of the node,
-    docs/guides/integrators/endpoint.md those of the gateway."""
+    docs/guides/operators/monitoring.md those of the gateway and the connector."""
     page = "".join(
         (PROJECT / "docs" / name).read_text("utf-8")
-        for name in ("reference/metrics.md", "guides/integrators/endpoint.md")
+        for name in ("reference/metrics.md", "guides/operators/monitoring.md")
     )
     rows = re.findall(r"^\| `(consilium_\w+)` \| (\w+) \|", page, re.M)
     return {name + part for name, kind in rows for part in PARTS[kind]}

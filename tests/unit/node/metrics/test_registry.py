@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -138,5 +139,6 @@ def test_what_is_offered_is_recorded(method: str) -> None:
 
 def test_every_series_says_what_it_is() -> None:
     families = {family.name: family.documentation for family in everything().registry.collect()}
-    assert families == SERIES
+    assert {name: text for name, text in families.items() if not name.startswith("process_")} == SERIES
+    assert "process_resident_memory_bytes" in families or sys.platform != "linux"
     assert [name for name, text in SERIES.items() if not text.endswith(".")] == []

@@ -1,0 +1,1 @@
+"""The audit feed: an AuditEvent for each request to the endpoint, sent to a SIEM by syslog over TLS."""

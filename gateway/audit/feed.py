@@ -1,0 +1,110 @@
+"""Queue an AuditEvent for each request before its response is sent, and deliver the queue at least once."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import msgspec
+import structlog
+from aiohttp import hdrs, web
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from consilium.database import Database
+from consilium.gateway.audit import syslog
+from consilium.gateway.audit.events import AuditedRequest, audit_events
+from consilium.gateway.audit.outbox import AuditOutbox
+from consilium.gateway.core import request_facts
+from consilium.gateway.rest.addresses import route_of
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.retry import Retry
+
+MESSAGES_PER_CONNECTION: Final = 2_000
+PAUSE: Final = Retry(first_s=1.0, max_s=30.0)
+NOT_AUDITED: Final = ("/metrics", "/livez", "/health", "/healthz", "/fhir/metadata")
+
+_LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
+_log = structlog.get_logger("gateway")
+
+
+class AuditFeed:
+    """The audit feed of one gateway. Creating it blocks on the database."""
+
+    def __init__(self, database: Database, server: syslog.SyslogServer, institution: bytes) -> None:
+        self._database, self._server, self._institution = database, server, institution
+        self._outbox = AuditOutbox(database)
+        self.metrics = CollectorRegistry()
+        self._waiting = Gauge(
+            "consilium_gateway_audit_waiting", "Audit events that await delivery.", registry=self.metrics
+        )
+        self._lost = Counter(
+            "consilium_gateway_audit_lost",
+            "Requests whose audit event was not stored.",
+            registry=self.metrics,
+        )
+
+    @web.middleware
+    async def middleware(
+        self, request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+    ) -> web.StreamResponse:
+        """Audit a request. A full queue or a failed database does not keep a clinician from a chart."""
+        route = route_of(request)
+        if not route or route in NOT_AUDITED or request.method == hdrs.METH_OPTIONS:
+            return await handler(request)
+        status = 500
+        with request_facts.collecting() as facts:
+            if _LEDGER_ID.fullmatch(named := request.match_info.get("id", "")):
+                (facts.patients if route.startswith("/fhir/Patient/") else facts.records).add(
+                    bytes.fromhex(named)
+                )
+            try:
+                response = await handler(request)
+                status = response.status
+                return response
+            except web.HTTPException as error:
+                status = error.status
+                raise
+            finally:
+                audited = AuditedRequest(
+                    request.method, route, status, request.remote or "", wall_ms(), facts
+                )
+                await asyncio.shield(self._store(audited))
+
+    async def run(self) -> None:
+        """Deliver the queue until cancelled. Only one of the institution's gateways delivers at a time."""
+        failures = 0
+        while True:
+            try:
+                is_more = await self.deliver()
+                failures = 0
+            except (Refused, OSError) as error:
+                _log.warning("gateway.audit_not_delivered", reason=str(error) or type(error).__name__)
+                failures, is_more = failures + 1, False
+            if not is_more:
+                await asyncio.sleep(PAUSE.delay_s(failures + 1))
+
+    async def deliver(self) -> bool:
+        """Send the oldest messages, and return whether there may be more. Raises Refused `database.*` or OSError."""
+        waiting = await self._database.run(self._outbox.waiting)
+        self._waiting.set(waiting)
+        if not waiting:
+            return False
+        async with self._database.exclusive("audit feed", syslog.SEND_TIMEOUT_S):
+            if messages := await self._database.run(self._outbox.oldest, MESSAGES_PER_CONNECTION):
+                await asyncio.to_thread(self._server.send, messages.values())
+                await self._database.run(self._outbox.remove, max(messages))
+        return len(messages) == MESSAGES_PER_CONNECTION
+
+    async def _store(self, request: AuditedRequest) -> None:
+        events = audit_events(request, self._institution)
+        messages = [syslog.message(event["recorded"], msgspec.json.encode(event)) for event in events]
+        try:
+            reason = "" if await self._database.run(self._outbox.add, messages) else "the queue is full"
+        except Refused as refusal:
+            reason = str(refusal)
+        if reason:
+            self._lost.inc()
+            _log.warning("gateway.audit_lost", route=request.route, reason=reason)
