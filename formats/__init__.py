@@ -28,6 +28,7 @@ if TYPE_CHECKING:
         Found,
         encoded as encode_document,
     )
+    from consilium.formats.fhir.dosage import dosage_text
     from consilium.formats.fhir.elements import YEARS, Member, bounded, in_a_line
     from consilium.formats.fhir.primitives import REASON
     from consilium.formats.fhir.strict_json import read_json
@@ -84,6 +85,7 @@ __all__ = [
     "dates",
     "day_of",
     "digits_of",
+    "dosage_text",
     "elements",
     "encode_document",
     "fhir_types",

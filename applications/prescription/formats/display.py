@@ -7,7 +7,7 @@ from typing import Any
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Prescription
-from consilium.formats import values
+from consilium.formats import dosage_text, values
 from consilium.ledger.api import Refused
 
 
@@ -35,12 +35,8 @@ def dosage_of(prescription: Prescription) -> list[dict[str, Any]]:
 
 
 def directions_of(prescription: Prescription) -> str:
-    """Return the prescriber's dosage text, with a notice if a dosage step has no text."""
-    texts = [str(step.get("text") or "") for step in dosage_of(prescription)]
-    if not all(texts):
-        further = "further " if any(texts) else ""
-        texts.append(f"(The prescription has {further}dosage instructions that are not shown here.)")
-    return " ".join(filter(None, texts))
+    """Return the complete dosage as text, with a notice if a step cannot be expressed."""
+    return dosage_text(dosage_of(prescription))
 
 
 def _human(name: dict[str, Any]) -> str:

@@ -444,10 +444,10 @@ def test_every_kind_of_order_is_accepted(intent: str) -> None:
     assert fhir.read_prescription(raw(request(intent=intent, doNotPerform=False))).amount == 20
 
 
-def test_directions_state_that_a_step_without_text_is_not_shown() -> None:
+def test_directions_include_a_step_without_text() -> None:
     steps = [{"text": "20 mg for 5 days"}, {"doseAndRate": [{"doseQuantity": {"value": 10, "unit": "mg"}}]}]
     directions = directions_of(fhir.read_prescription(raw(request(dosageInstruction=steps))))
-    assert directions.startswith("20 mg for 5 days (The prescription has further dosage instructions")
+    assert directions == "20 mg for 5 days; 10 mg"
 
 
 @pytest.mark.parametrize(
@@ -471,4 +471,5 @@ def test_directions_are_never_empty_if_the_request_has_a_dosage() -> None:
 
     assert directions() == ""
     assert directions(id=None, dosageInstruction=[{"text": "15 mg weekly"}]) == "15 mg weekly"
-    assert "has dosage instructions" in directions(dosageInstruction=[{"asNeededBoolean": True}])
+    assert directions(dosageInstruction=[{"asNeededBoolean": True}]) == "only if needed"
+    assert "cannot be summarised" in directions(dosageInstruction=[{"timing": {"repeat": {"frequency": 2}}}])

@@ -8,6 +8,7 @@ Source: HL7 IPS 2.0.0; FHIR R4 documents.html.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from html import escape
@@ -30,6 +31,7 @@ SECTION_SYSTEM: Final = "urn:consilium:summary-section"
 
 _LOINC: Final = "http://loinc.org"
 _XHTML: Final = "http://www.w3.org/1999/xhtml"
+_NOT_XML: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 _ALONG: Final = frozenset(
     {
         *("Practitioner", "PractitionerRole", "Organization", "Location", "Medication", "Device", "Specimen"),
@@ -56,9 +58,11 @@ def summarize(
 
     `base` is the endpoint's base URL, and `names` are institution names.
     """
-    sections, apart = fill(chart, may_read)
-    shown = [one for filled in (*sections, apart) for one in filled.entries]
+    # The narrative follows references, so it must not see the types that the requester may not read.
     patient = _patient(chart)
+    chart = OpenChart(chart.patient, [entry for entry in chart if may_read(entry.type)], chart.until_ms)
+    sections, apart = fill(chart, made_ms)
+    shown = [one.entry for filled in (*sections, apart) for one in filled.entries]
     about = f"{base}/Patient/{patient['id']}"
     composition = {
         "resourceType": "Composition",
@@ -77,7 +81,7 @@ def summarize(
         ],
     }
     identifier = _uuid(chart.patient, made_ms, shown)
-    along = _with_referenced(chart, shown, may_read)
+    along = _with_referenced(chart, shown)
     entries = [
         {"fullUrl": identifier, "resource": {**composition, "id": identifier.removeprefix("urn:uuid:")}},
         {"fullUrl": about, "resource": patient},
@@ -109,10 +113,11 @@ def _patient(chart: OpenChart) -> dict[str, Any]:
 def _section(filled: PopulatedSection, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
     section = filled.section
     found = {"title": section.title, "code": coded(_LOINC, section.code, display=section.title)}
+    notes = "".join(f"<p><b>Contradiction:</b> {_escaped(one)}</p>" for one in filled.contradictions)
     if not filled.entries:
-        said = _narrative("generated", f"<p>{_escaped(partial_results.NO_INFORMATION['text'])}</p>")
+        said = _narrative("generated", f"{notes}<p>{_escaped(partial_results.NO_INFORMATION['text'])}</p>")
         return {**found, "text": said, "emptyReason": partial_results.NO_INFORMATION}
-    return {**found, **_listed(filled, chart, base, names)}
+    return {**found, **_listed(filled, chart, base, names, notes)}
 
 
 def _unconfirmed_section(
@@ -142,20 +147,18 @@ def _listed(
     more = f"<p>The newest {len(filled.entries)}; {filled.left_out} more are in the chart.</p>"
     return {
         "text": _narrative("generated", before + table + (more if filled.left_out else "")),
-        "entry": [{"reference": f"{base}/{one.type}/{one.id}"} for one in filled.entries],
+        "entry": [{"reference": f"{base}/{one.entry.type}/{one.entry.id}"} for one in filled.entries],
     }
 
 
-def _with_referenced(
-    chart: OpenChart, shown: Iterable[Entry], may_read: Callable[[str], bool]
-) -> list[Entry]:
+def _with_referenced(chart: OpenChart, shown: Iterable[Entry]) -> list[Entry]:
     """Return the shown entries and the resources that they reference, without duplicates."""
     found = {(one.type, one.id): one for one in shown}
     waiting = list(found.values())
     while waiting:
         for place in references(waiting.pop().resource):
             one = chart.find(*place) if place[0] in _ALONG and place not in found else None
-            if one is not None and one.confirmed and may_read(one.type):
+            if one is not None and one.confirmed:
                 found[place] = one
                 waiting.append(one)
     return list(found.values())
@@ -175,4 +178,4 @@ def _narrative(status: str, inner: str) -> dict[str, str]:
 
 def _escaped(text: str) -> str:
     """Escape text for XHTML, dropping characters that XML forbids."""
-    return escape("".join(one for one in text if one.isprintable() or one in "\t\n\r"), quote=True)
+    return escape(_NOT_XML.sub("", text), quote=True)

@@ -1,142 +1,126 @@
-"""Render a resource's content, date and author as text for the summary's narrative."""
+"""Render a record's content, date and author as text for the summary's narrative. Nothing is truncated."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from decimal import Decimal
 from typing import Any, Final
 
-from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
+from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
+from consilium.formats.fhir.display import concept_text, join, mapping, qualified, recorded_name, select
+from consilium.formats.fhir.dosage import dosage_text
 from consilium.formats.fhir.values import Resource, code, parts, text
-from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.ingest.validation.periods import data_period
+from consilium.gateway.bulk.summary.records import Record, dosage_steps, modifier_urls, resolve, status_text
+from consilium.gateway.bulk.summary.results import (
+    SEVERE,
+    flag_text,
+    reactions,
+    reference_range_text,
+    value_text,
+)
+from consilium.gateway.charts.chart import OpenChart
 
-WORDS_CHARS_MAX: Final = 400
-"""The maximum length of a narrative cell. The resource itself is not truncated."""
-
-_NAMED: Final = ("code", "vaccineCode", "medicationCodeableConcept", "type", "deviceName", "category")
-"""The elements that describe a resource's subject, in order of preference."""
 _SAID_BY: Final = (
     *("asserter", "recorder", "informationSource", "requester", "author", "performer", "interpreter"),
     "source",
 )
+_USUAL_STATUSES: Final = ("active", "final", "confirmed")
+_COMPLETED_IS_USUAL: Final = ("Immunization", "Procedure", "MedicationDispense", "MedicationAdministration")
 
 
-def when(entry: Entry) -> str:
-    """Return the resource's clinical date, or else the date on which it was recorded."""
-    period = data_period(entry.resource)
-    if period is None or period.start_ms is None:
-        return f"recorded {instant(entry.recorded_ms)[:10]}"
-    return instant(period.start_ms)[:10]
+def when(record: Record) -> str:
+    """Return the clinical date as precise as it was recorded, or else the date of recording."""
+    if record.own_date is None:
+        return f"recorded {record.date.iso[:10]}"
+    return f"{record.own_date.iso[:10]} {record.own_date.time}".strip()
 
 
-def time_ms(entry: Entry) -> int:
-    """Return the clinical time, or else the recording time, as a sort key."""
-    period = data_period(entry.resource)
-    return entry.recorded_ms if period is None or period.start_ms is None else period.start_ms
+def what(record: Record, chart: OpenChart) -> str:
+    """Describe a record with its values and warnings."""
+    resource = record.resource
+    found = [
+        _value(record),
+        *(_result(concept_text(part.get("code")), part) for part in parts(resource.get("component"))),
+    ]
+    for reference in select(resource, "result") + select(resource, "hasMember"):
+        found.append(_member(resolve(resource, reference, chart), reference))
+    found.append(text(resource.get("conclusion")))
+    return join([join([record.title, join(found, "; ")], ": "), *warnings(record)], ". ")
 
 
-def what(entry: Entry, chart: OpenChart) -> str:
-    """Describe a resource and its values, using the author's text."""
-    return _cut(": ".join([kind(entry, chart), *_values(entry.resource)]))
+def warnings(record: Record) -> list[str]:
+    """Return what the modifier elements say, unless readers would assume it."""
+    resource, kind = record.resource, record.entry.type
+    usual = (*_USUAL_STATUSES, *(["completed"] if kind in _COMPLETED_IS_USUAL else []))
+    intent, modifiers = text(resource.get("intent")), join(dict.fromkeys(modifier_urls(resource)))
+    is_severe = (
+        any(rank >= SEVERE for rank, _ in reactions(resource)) if kind == "AllergyIntolerance" else False
+    )
+    is_no_order = intent in ("proposal", "option") or (intent == "plan" and kind != "CarePlan")
+    found = [
+        record.is_prohibition and "Do not give or take",
+        "High risk" if resource.get("criticality") == "high" else is_severe and "Severe reaction",
+        *(status_text(status) for status in record.statuses if status not in usual),
+        is_no_order and f"{intent.capitalize()}, not an order",
+        resource.get("isSubpotent") is True and "The dose may not have been fully effective",
+        record.ended and f"Ended {record.ended.day}",
+        record.starts and f"Starts {record.starts.day}",
+        modifiers
+        and f"This record has an extension or rule that may change its meaning ({modifiers}). Read the source.",
+    ]
+    return [warning for warning in found if isinstance(warning, str) and warning]
 
 
-def kind(entry: Entry, chart: OpenChart) -> str:
-    """Return the name of the resource's main concept, using the author's text."""
-    resource = entry.resource
-    drug = _find(chart, resource.get("medicationReference"))
-    concepts = [None if drug is None else drug.resource.get("code"), *map(resource.get, _NAMED)]
-    named = next(filter(None, map(_concept_words, concepts)), "")
-    return named or _display(resource.get("medicationReference")) or entry.type
-
-
-def who(entry: Entry, chart: OpenChart, names: Names = NO_NAMES) -> str:
+def who(record: Record, chart: OpenChart, names: Names = NO_NAMES) -> str:
     """Return the person whom the resource names as its source, and the institution that recorded it."""
-    institution = names.get(entry.author, f"institution {entry.author.hex()}")
+    resource, author = record.resource, record.entry.author
+    institution = names.get(author, f"institution {author.hex()}")
     for name in _SAID_BY:
-        for reference in parts(entry.resource.get(name)):
-            found = _find(chart, reference) or _find(chart, reference.get("actor"))
-            person = "" if found is None else _person_words(found.resource)
-            person = person or _display(reference) or _display(reference.get("actor"))
+        for participant in parts(resource.get(name)):
+            reference = participant.get("actor") or participant
+            person = _person_name(mapping(resolve(resource, reference, chart))) or recorded_name(reference)
             if person:
-                return _cut(f"{person}, {institution}")
+                return join([person, institution])
     return institution
 
 
-def _find(chart: OpenChart, reference: Any) -> Entry | None:
-    if not isinstance(reference, Mapping):
-        return None
-    resource_type, _, identifier = text(reference.get("reference")).partition("/")
-    return chart.find(resource_type, identifier)
+def _value(record: Record) -> str:
+    resource = record.resource
+    if record.entry.type == "Observation":
+        focus = join(recorded_name(target) or "another subject" for target in select(resource, "focus"))
+        return qualified(_result("", resource), focus and f"about {focus}")
+    if record.entry.type == "AllergyIntolerance":
+        return join(name for _, name in reactions(resource))
+    details = select(resource, "severity") + select(resource, "bodySite")
+    return dosage_text(dosage_steps(resource)) or join(map(concept_text, details))
 
 
-def _concept_words(value: Any) -> str:
-    for concept in parts(value):
-        coded = [text(one.get("display")) or text(one.get("code")) for one in parts(concept.get("coding"))]
-        said = next(filter(None, [text(concept.get("text")), text(concept.get("name")), *coded]), "")
-        if said:
-            return said
-    return ""
-
-
-def _values(resource: Resource) -> list[str]:
-    """Return a result's values, and any clinical or verification status other than active and confirmed."""
-    said: list[str] = []
-    for holder in (resource, *parts(resource.get("component"))):
-        said += filter(None, [_value(holder)])
-    states = code(resource.get("clinicalStatus")) | code(resource.get("verificationStatus"))
-    return [", ".join(part) for part in (said, sorted(states - {"active", "confirmed", ""})) if part]
-
-
-def _value(holder: Mapping[str, Any]) -> str:
-    """Format the value[x] of an observation or of one of its components."""
-    if isinstance(answer := holder.get("valueBoolean"), bool):
-        return "yes" if answer else "no"
-    if isinstance(count := holder.get("valueInteger"), int):
-        return str(count)
-    for ratio in parts(holder.get("valueRatio")):
-        terms = [_quantity(ratio.get("numerator")), _quantity(ratio.get("denominator"))]
-        return " / ".join(terms) if all(terms) else ""
-    for limits in parts(holder.get("valueRange")):
-        low, high = _quantity(limits.get("low")), _quantity(limits.get("high"))
-        if low and high:
-            return f"{low} to {high}"
-        return f"at least {low}" if low else high and f"at most {high}"
-    return (
-        _quantity(holder.get("valueQuantity"))
-        or _concept_words(holder.get("valueCodeableConcept"))
-        or text(holder.get("valueString"))
+def _result(name: str, holder: Resource) -> str:
+    limits = reference_range_text(holder)
+    return qualified(
+        join([name, value_text(holder)], " "), flag_text(holder), limits and f"reference range {limits}"
     )
 
 
-def _quantity(value: Any) -> str:
-    if not isinstance(value, Mapping) or not isinstance(value.get("value"), int | float | Decimal):
-        return ""
-    unit = text(value.get("unit")) or text(value.get("code"))
-    return f"{text(value.get('comparator'))}{value['value']} {unit}".strip()
+def _member(member: Resource | None, reference: Any) -> str:
+    """Describe a member of a panel. The value of one that was entered in error is not shown."""
+    if member is None:
+        return qualified(recorded_name(reference) or "A result", "not available in this chart")
+    name = concept_text(member.get("code"))
+    statuses = sorted(code(member.get("status")) - {"final"})
+    if "entered-in-error" in statuses:
+        return qualified(name, "entered in error")
+    components = (_result(concept_text(part.get("code")), part) for part in parts(member.get("component")))
+    notes = [
+        *map(status_text, statuses),
+        "has further results in the source" if member.get("hasMember") else "",
+        "has a modifier extension in the source" if any(modifier_urls(member)) else "",
+    ]
+    return qualified(join([_result(name, member), *components]), *notes)
 
 
-def _display(reference: Any) -> str:
-    return text(reference.get("display")) if isinstance(reference, Mapping) else ""
-
-
-def _person_words(resource: Resource) -> str:
+def _person_name(resource: Resource) -> str:
     name = resource.get("name")
-    if isinstance(name, str):
-        return name
-    for one in parts(name):
-        given = one.get("given")
-        written = [*_texts(one.get("prefix")), *_texts(given), text(one.get("family"))]
-        said = text(one.get("text")) or " ".join(filter(None, written))
-        if said:
-            return said
-    return ""
-
-
-def _texts(value: Any) -> list[str]:
-    """Return the strings in a list."""
-    return [one for one in value if isinstance(one, str)] if isinstance(value, list) else []
-
-
-def _cut(said: str) -> str:
-    return said if len(said) <= WORDS_CHARS_MAX else f"{said[: WORDS_CHARS_MAX - 1]}…"
+    for human in sorted(parts(name), key=lambda human: human.get("use") in ("old", "maiden")):
+        words = [*select(human, "prefix"), *select(human, "given"), human.get("family")]
+        if found := text(human.get("text")) or " ".join(filter(None, map(text, words))):
+            return found
+    return text(name)

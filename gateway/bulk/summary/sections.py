@@ -1,10 +1,10 @@
 """Assign a chart's resources to the sections of a patient summary.
 
 Summaries are read in a hurry and processed by software. Refuted and entered-in-error resources are therefore
-omitted, unconfirmed ones have their own section, and a statement such as "no known allergies" is dropped if a
-positive entry exists.
+no entries, and unconfirmed ones have their own section. If a statement such as "no known allergies" contradicts
+an entry, only the narrative reports it.
 
-Source: HL7 IPS 2.0.0, Composition (IPS); SNOMED CT for known-absent codes.
+Source: HL7 IPS 2.0.0, Composition (IPS).
 """
 
 from __future__ import annotations
@@ -13,184 +13,177 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from consilium.formats.fhir.values import Resource, code, codes, text
-from consilium.gateway.bulk.summary.narrative_text import kind, time_ms
-from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.formats.fhir.display import ClinicalDate, date_at
+from consilium.formats.fhir.values import code
+from consilium.gateway.bulk.summary import reconciliation
+from consilium.gateway.bulk.summary.reconciliation import Reconciled, is_in_effect, is_past_problem
+from consilium.gateway.bulk.summary.records import Record, read_record, resolve
+from consilium.gateway.charts.chart import OpenChart
 
 SHOWN_MAX: Final = 100
 """The default limit of entries per section. Allergies, medications, problems and alerts are never truncated."""
 
-_SNOMED: Final = "http://snomed.info/sct"
-_LOINC: Final = "http://loinc.org"
-_ABSENT: Final = "http://hl7.org/fhir/uv/ips/CodeSystem/absent-unknown-uv-ips"
-_OVER: Final = frozenset({"inactive", "remission", "resolved"})
-_MADE: Final = frozenset({"final", "amended", "corrected", "preliminary", "registered"})
+_MADE: Final = frozenset({"final", "amended", "corrected", "preliminary", "registered", "unknown"})
 """The Observation statuses that indicate a usable result."""
-_WRONG: Final = frozenset({"entered-in-error", "refuted"})
 _PREGNANCY: Final = frozenset(
-    (_LOINC, one) for one in ("82810-3", "11778-8", "11779-6", "11780-4", "11636-8", "11640-0")
+    ("http://loinc.org", one) for one in ("82810-3", "11778-8", "11779-6", "11780-4", "11636-8", "11640-0")
 )
 """Pregnancy status, expected dates of delivery, and numbers of births."""
-
-_SAYS_NONE: Final = frozenset(
-    {
-        *((_SNOMED, one) for one in ("716186003", "787481004", "160245001")),
-        *((_ABSENT, f"no-known-{one}") for one in ("allergies", "medications", "problems")),
-    }
+_MEDICATION_TYPES: Final = (
+    *("MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration"),
 )
-"""Codes that negate a whole section. "No known drug allergy" is not one, because a food allergy may coexist."""
-_SAYS_NOTHING: Final = frozenset(
-    {
-        (_SNOMED, "1287211007"),
-        *((_ABSENT, f"no-{one}-info") for one in ("allergy", "medication", "problem")),
-    }
+_TYPES: Final = (
+    *_MEDICATION_TYPES,
+    *(
+        "AllergyIntolerance",
+        "CarePlan",
+        "Condition",
+        "Device",
+        "DeviceUseStatement",
+        "DiagnosticReport",
+        "Flag",
+    ),
+    *("Immunization", "Observation", "Procedure"),
 )
-"""Codes for "no information available". Such resources are omitted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Section:
     """A summary section with its LOINC code.
 
-    An empty one appears only if `required`. `newest` keeps one entry per code.
+    An empty one appears only if `required`. `newest` keeps one entry per code. `reconcile` selects the current
+    entries among those that the section `takes`.
     """
 
     code: str
     title: str
-    takes: Callable[[Resource], bool]
+    takes: Callable[[Record], bool]
     required: bool = False
     newest: bool = False
     shown_max: int | None = SHOWN_MAX
+    reconcile: Callable[[Sequence[Record], ClinicalDate], Reconciled] | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class PopulatedSection:
-    """A section's entries, newest first, and the number omitted."""
+    """A section's entries in display order, the number omitted, and its contradictions."""
 
     section: Section
-    entries: Sequence[Entry]
+    entries: Sequence[Record]
     left_out: int = 0
+    contradictions: Sequence[str] = ()
 
 
-def _is_allergy(one: Resource) -> bool:
-    return text(one.get("resourceType")) == "AllergyIntolerance"
-
-
-def _is_medicine(one: Resource) -> bool:
-    named, state = text(one.get("resourceType")), code(one.get("status"))
-    if named == "MedicationRequest":
-        is_meant = "proposal" not in code(one.get("intent")) and not one.get("doNotPerform")
-        return is_meant and state <= {"active", "on-hold", "unknown"}
-    return named == "MedicationStatement" and state <= {"active", "on-hold", "intended", "unknown"}
-
-
-def _is_problem(one: Resource) -> bool:
-    return text(one.get("resourceType")) == "Condition" and not code(one.get("clinicalStatus")) & _OVER
-
-
-def _is_past(one: Resource) -> bool:
-    return text(one.get("resourceType")) == "Condition" and bool(code(one.get("clinicalStatus")) & _OVER)
-
-
-def _is_alert(one: Resource) -> bool:
-    named, is_active = text(one.get("resourceType")), code(one.get("status")) <= {"active"}
-    return is_active and (named == "Flag" or (named == "MedicationRequest" and bool(one.get("doNotPerform"))))
-
-
-def _is_device(one: Resource) -> bool:
-    named, state = text(one.get("resourceType")), code(one.get("status"))
-    return (named == "DeviceUseStatement" and state <= {"active"}) or (
-        named == "Device" and "patient" in one and state <= {"active", "unknown"}
-    )
-
-
-def _observed(*categories: str) -> Callable[[Resource], bool]:
-    def takes(one: Resource) -> bool:
-        if text(one.get("resourceType")) != "Observation" or not code(one.get("status")) <= _MADE:
-            return False
-        found = any(category in categories for _, category in codes(one.get("category")))
-        return found and not _is_pregnancy(one)
+def _of(*types: str, statuses: Sequence[str] = ()) -> Callable[[Record], bool]:
+    def takes(record: Record) -> bool:
+        has_status = not statuses or (set(record.statuses) <= set(statuses) and not record.ended)
+        return record.entry.type in types and has_status
 
     return takes
 
 
-def _is_pregnancy(one: Resource) -> bool:
-    is_observation = text(one.get("resourceType")) == "Observation"
-    return is_observation and not _PREGNANCY.isdisjoint(codes(one.get("code")))
+def _is_past(record: Record) -> bool:
+    return record.entry.type == "Condition" and is_past_problem(record)
 
 
-_is_finding: Final = _observed("laboratory", "imaging")
+def _is_alert(record: Record) -> bool:
+    return _of("Flag", statuses=["active"])(record) or (record.is_prohibition and is_in_effect(record))
 
 
-def _is_result(one: Resource) -> bool:
-    is_report = text(one.get("resourceType")) == "DiagnosticReport"
-    return (is_report and "cancelled" not in code(one.get("status"))) or _is_finding(one)
+def _is_device(record: Record) -> bool:
+    is_used = _of("DeviceUseStatement", statuses=["active", "intended", "on-hold"])(record)
+    return is_used or (_of("Device", statuses=["active", "unknown"])(record) and "patient" in record.resource)
 
 
-def _of(named: str, *states: str) -> Callable[[Resource], bool]:
-    return lambda one: text(one.get("resourceType")) == named and code(one.get("status")) <= set(states)
+def _observed(*categories: str) -> Callable[[Record], bool]:
+    def takes(record: Record) -> bool:
+        if record.entry.type != "Observation" or not set(record.statuses) <= _MADE:
+            return False
+        return not code(record.resource.get("category")).isdisjoint(categories) and not _is_pregnancy(record)
+
+    return takes
 
 
+def _is_pregnancy(record: Record) -> bool:
+    return record.entry.type == "Observation" and not _PREGNANCY.isdisjoint(record.codes)
+
+
+def _is_result(record: Record) -> bool:
+    is_report = record.entry.type == "DiagnosticReport" and not record.has("cancelled")
+    return is_report or _observed("laboratory", "imaging")(record)
+
+
+def _required(
+    loinc: str,
+    title: str,
+    types: Sequence[str],
+    reconcile: Callable[[Sequence[Record], ClinicalDate], Reconciled],
+) -> Section:
+    return Section(loinc, title, _of(*types), required=True, shown_max=None, reconcile=reconcile)
+
+
+_ALLERGIES: Final = _required(
+    "48765-2", "Allergies and intolerances", ["AllergyIntolerance"], reconciliation.allergies
+)
 SECTIONS: Final = (
-    Section("48765-2", "Allergies and intolerances", _is_allergy, required=True, shown_max=None),
-    Section("10160-0", "Medicines", _is_medicine, required=True, shown_max=None),
-    Section("11450-4", "Problems", _is_problem, required=True, shown_max=None),
+    _ALLERGIES,
+    _required("10160-0", "Medicines", _MEDICATION_TYPES, reconciliation.medications),
+    _required("11450-4", "Problems", ["Condition"], reconciliation.problems),
     Section("104605-1", "Alerts", _is_alert, shown_max=None),
-    Section("11369-6", "Immunizations", _of("Immunization", "completed")),
-    Section("47519-4", "Procedures", _of("Procedure", "completed", "in-progress")),
+    Section("11369-6", "Immunizations", _of("Immunization"), reconcile=reconciliation.immunizations),
+    Section("47519-4", "Procedures", _of("Procedure", statuses=["completed", "in-progress"])),
     Section("46264-8", "Devices", _is_device),
     Section("30954-2", "Results", _is_result, newest=True),
     Section("8716-3", "Vital signs", _observed("vital-signs"), newest=True),
     Section("11348-0", "Past problems", _is_past),
     Section("10162-6", "Pregnancy", _is_pregnancy, newest=True),
     Section("29762-2", "Social history", _observed("social-history"), newest=True),
-    Section("18776-5", "Plan of care", _of("CarePlan", "active")),
+    Section("18776-5", "Plan of care", _of("CarePlan", statuses=["active"])),
 )
 """The sections in display order."""
 
+_APART: Final = Section(
+    "unconfirmed", "Not confirmed", lambda record: any(section.takes(record) for section in SECTIONS)
+)
 
-def asserts_absence(entry: Entry) -> bool:
-    """Return whether an entry asserts a known absence, such as "no known allergies"."""
-    return bool(codes(_named(entry.resource)) & _SAYS_NONE)
 
-
-def fill(
-    chart: OpenChart, may_read: Callable[[str], bool]
-) -> tuple[list[PopulatedSection], PopulatedSection]:
+def fill(chart: OpenChart, now_ms: int) -> tuple[list[PopulatedSection], PopulatedSection]:
     """Return the populated sections, and a separate section of unconfirmed entries."""
-    told = [one for one in chart if may_read(one.type) and _counts(one.resource)]
-    confirmed = [one for one in told if one.confirmed]
-    apart = [
-        one for one in told if not one.confirmed and any(section.takes(one.resource) for section in SECTIONS)
+    now = date_at(now_ms)
+    records = [read_record(entry, chart, now) for entry in chart.of_types(_TYPES)]
+    records = [
+        one for one in records if not one.has("entered-in-error") and not reconciliation.says_nothing(one)
     ]
-    return [_filled(section, confirmed, chart) for section in SECTIONS], _newest_first(_APART, apart)
+    records.sort(
+        key=lambda one: (-one.date.start.timestamp(), -one.entry.recorded_ms, one.entry.type, one.entry.id)
+    )
+    # A confirmed statement says whether its device is still in use.
+    statements = (
+        one.resource for one in records if one.entry.confirmed and one.entry.type == "DeviceUseStatement"
+    )
+    stated = {id(resolve(statement, statement.get("device"), chart)) for statement in statements}
+    confirmed = [one for one in records if one.entry.confirmed and id(one.resource) not in stated]
+    unconfirmed = [one for one in records if not one.entry.confirmed]
+    return [_filled(section, confirmed, now) for section in SECTIONS], _filled(_APART, unconfirmed, now)
 
 
-_APART: Final = Section("unconfirmed", "Not confirmed", lambda one: True)
-
-
-def _filled(section: Section, entries: Sequence[Entry], chart: OpenChart) -> PopulatedSection:
-    found = [one for one in entries if section.takes(one.resource)]
-    if not all(asserts_absence(one) for one in found):
-        found = [one for one in found if not asserts_absence(one)]
+def _filled(section: Section, records: Sequence[Record], now: ClinicalDate) -> PopulatedSection:
+    taken = list(filter(section.takes, records))
+    found = [record for record in taken if not record.has("refuted")]
+    contradictions: Sequence[str] = ()
+    if section.reconcile is not None:
+        result = section.reconcile(taken, now)
+        current = [record for line in result.lines for record in line]
+        # A past allergy stays in its section with its status, because its reaction may be the worst.
+        past = [one for one in found if section is _ALLERGIES and one not in current]
+        found = [*current, *result.absences, *(one for one in past if not reconciliation.absence_scope(one))]
+        contradictions = result.contradictions
     if section.newest:
-        of_each: dict[object, Entry] = {}
-        for one in sorted(found, key=time_ms):
-            of_each[frozenset(codes(one.resource.get("code"))) or kind(one, chart)] = one
+        of_each: dict[object, Record] = {}
+        for record in found:
+            of_each.setdefault(frozenset(record.codes) or record.title, record)
         found = list(of_each.values())
-    return _newest_first(section, found)
-
-
-def _newest_first(section: Section, entries: Sequence[Entry]) -> PopulatedSection:
-    ordered = sorted(entries, key=lambda one: (-time_ms(one), one.type, one.id))
-    shown = ordered[: section.shown_max]
-    return PopulatedSection(section, shown, len(ordered) - len(shown))
-
-
-def _counts(one: Resource) -> bool:
-    states = code(one.get("status")) | code(one.get("verificationStatus"))
-    return not states & _WRONG and not codes(_named(one)) & _SAYS_NOTHING
-
-
-def _named(one: Resource) -> object:
-    return one.get("medicationCodeableConcept") or one.get("code")
+    if section.shown_max is not None:
+        found.sort(key=lambda record: record.date.start, reverse=True)
+    shown = found[: section.shown_max]
+    return PopulatedSection(section, shown, len(found) - len(shown), contradictions)

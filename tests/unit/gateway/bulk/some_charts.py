@@ -22,7 +22,7 @@ RECORDED_MS = 1_700_000_000_000
 def an_entry(
     resource: dict[str, Any], *, author: bytes = NORTH, confirmed: bool = True, decision: Any = None
 ) -> Entry:
-    raw = json.dumps(resource, sort_keys=True).encode()
+    raw = json.dumps(resource, sort_keys=True, default=str).encode()
     return Entry(
         type=resource["resourceType"],
         id=resource.get("id") or blake2b(raw, digest_size=16).hexdigest(),

@@ -10,7 +10,6 @@ import msgspec
 import pytest
 
 from consilium.gateway.bulk.summary.document import summarize
-from consilium.gateway.bulk.summary.narrative_text import WORDS_CHARS_MAX
 from consilium.gateway.bulk.summary.sections import SHOWN_MAX
 from consilium.gateway.core import partial_results
 from consilium.ingest.validation.structure import check_resource
@@ -65,7 +64,8 @@ def test_what_somebody_knows_counts_more_than_that_there_is_none():
     summary = a_summary(an_allergy(code={"coding": [NO_KNOWN_ALLERGY]}), an_allergy("Latex"))
     found = section(summary, ALLERGIES)
     assert "Latex" in words(found)
-    assert "No known" not in words(found)
+    assert len(found["entry"]) == 1
+    assert 'says "No known allergy", but the chart lists: Latex.' in words(found)
 
 
 def test_that_an_author_had_no_information_is_none():
@@ -158,7 +158,7 @@ def test_text_stays_text():
     found = section(a_summary(an_allergy(said)), ALLERGIES)
     assert "<script" not in found["text"]["div"]
     assert "<script>alert(1)</script>" in words(found)
-    assert len(words(found)) < WORDS_CHARS_MAX + 200
+    assert "x" * 1_000 in words(found)
 
 
 @pytest.mark.parametrize("odd", [None, 7, "x", [], [3], {}, {"coding": 5}, [{"coding": ["x"]}]])
@@ -185,7 +185,7 @@ def test_the_same_chart_gives_the_same_bytes():
         ({"valueBoolean": True}, "yes"),
         ({"valueBoolean": False}, "no"),
         ({"valueInteger": 0}, "0"),
-        ({"valueQuantity": {"value": 0.044, "comparator": "<", "unit": "ng/mL"}}, "<0.044 ng/mL"),
+        ({"valueQuantity": {"value": 0.044, "comparator": "<", "unit": "ng/mL"}}, "less than 0.044 ng/mL"),
         ({"valueRange": {"low": {"value": 2}, "high": {"value": 5}}}, "2 to 5"),
         ({"valueRange": {"high": {"value": 5}}}, "at most 5"),
         ({"valueRatio": {"numerator": {"value": 1}, "denominator": {"value": 64}}}, "1 / 64"),
