@@ -242,17 +242,22 @@ export function dosageText(formats: Formats, value: unknown): DosageText {
   const { language } = formats;
   const steps = list(value);
   const sequence = (step: unknown) => object<Dosage>(step).sequence;
-  const numbered = steps.filter((step) => Number.isInteger(sequence(step))).length;
-  if (steps.length > 1 && numbered < steps.length && steps.some((step) => isPresent(sequence(step)))) {
+  const [numbered, others] = [true, false].map((wanted) => steps.filter((step) => Number.isInteger(sequence(step)) === wanted));
+  // Next to numbered steps, a step without a number has no place in the order unless it is only text.
+  if (numbered.length && !others.every((step) => isObject(step) && Object.keys(step).every((name) => name === "text"))) {
     return { text: language.phrase("dosage.unsupported"), complete: false };
   }
-  const phases = [...groupBy(steps, (step) => (numbered ? Number(sequence(step)) : 0))]
-    .sort(([a], [b]) => a - b)
-    .map(([, phase]) => phase.map((step) => stepText(formats, step)));
-  return {
-    text: join(phases.map((phase) => join(phase.map((step) => step.text), language.phrase("dosage.and"))), language.phrase("dosage.then")),
-    complete: phases.flat().every((step) => step.complete),
+  let complete = true;
+  const phaseText = (phase: unknown[]) => {
+    const texts = phase.map((step) => stepText(formats, step));
+    complete &&= texts.every((step) => step.complete);
+    // A step without an amount often restates its neighbour, so "and" would double the dose.
+    const hasAmounts = phase.every((step) => list(object<Dosage>(step).doseAndRate).length);
+    return join(texts.map((step) => step.text), hasAmounts ? language.phrase("dosage.and") : "; ");
   };
+  const ordered = [...groupBy(numbered, (step) => Number(sequence(step)))].sort(([a], [b]) => a - b).map(([, phase]) => phaseText(phase));
+  const all = join([phaseText(others), join(ordered, language.phrase("dosage.then"))], "; ");
+  return { text: all, complete };
 }
 
 /** Formats a Timing outside a dosage, or returns null if it cannot be expressed completely. */

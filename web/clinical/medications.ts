@@ -27,6 +27,18 @@ function isCurrent({ calendar }: Formats, item: Described): boolean {
   return hasCode(item, "completed", "dispensed") && calendar.nowMs < dateOf(item).ms + (days + 1) * DAY_MS;
 }
 
+/** Returns whether an order not to give a medication is unconditional, in force, and later than a record. */
+function overrides(order: Described, { entry }: Described): boolean {
+  const isPlain = order.entry.status?.code === "active" && !hasCode(order, "plan") && !order.entry.incomplete && !order.entry.value;
+  return isPlain && entry.date !== null && order.entry.date !== null && isBefore(entry.date, order.entry.date);
+}
+
+/** A stopped order is dated when it was written, so it also disputes a supply that was dispensed later. */
+function denies(item: Described, newest: Described): boolean {
+  const isStop = ["MedicationRequest", "MedicationStatement"].includes(item.entry.type) && hasCode(item, "stopped", "not-taken");
+  return isStop && !isProhibition(item) && (isSupply(newest) || isBefore(dateOf(newest), dateOf(item)));
+}
+
 /** Returns one line for each distinct dosage. Records without a dosage join the newest line. */
 function currentLines<R extends ChartRecord>(formats: Formats, current: Described<R>[], group: Described<R>[]): ListItem<R>[] {
   const orders = current.filter((item) => !isSupply(item));
@@ -51,14 +63,13 @@ export function reconcileMedications<R extends ChartRecord>(formats: Formats, al
   for (const group of groupByIdentity(builder.records)) {
     const orders = group.filter((item) => isProhibition(item) && isInEffect(item));
     const candidates = group.filter((item) => isCurrent(formats, item));
-    // An order with a dosage forbids only that dosage, and an order that is paused or not yet in force forbids nothing yet.
-    const overrides = (item: Described) => orders.some((order) => !order.entry.value && order.entry.warnings.length === 1 && isBefore(dateOf(item), dateOf(order)));
-    const current = candidates.filter((item) => !overrides(item));
+    const isOverridden = (item: Described) => orders.some((order) => overrides(order, item));
+    const current = candidates.filter((item) => !isOverridden(item));
     const lines = current.length ? currentLines(formats, current, group) : [];
     list.current.push(...lines);
     if (orders.length) {
       const line = lineOf(orders, group);
-      const overridden = candidates.find(overrides);
+      const overridden = candidates.find(isOverridden);
       if (overridden) builder.contradict(prohibited(overridden.entry.title, line), line);
       prohibitions.push(line);
       sameMedication.set(line, lines);
@@ -66,15 +77,14 @@ export function reconcileMedications<R extends ChartRecord>(formats: Formats, al
       (group[0].entry.negated && !isProhibition(group[0]) ? list.negated : list.past).push(pastLine(group));
     }
     if (lines.length > 1) builder.contradict(language.phrase("conflict.dosage", { title: lines[0].entry.title }), ...lines);
-    // A stopped order is dated when it was written, so it also disputes a supply that was dispensed later.
-    const denial = current.length ? group.find((item) => !isProhibition(item) && !isSupply(item) && item.entry.type !== "MedicationAdministration"
-      && hasCode(item, "stopped", "not-taken") && (current.every(isSupply) || isBefore(dateOf(current.find((other) => !isSupply(other)) ?? current[0]), dateOf(item)))) : undefined;
+    const newest = current.find((item) => !isSupply(item)) ?? current.at(0);
+    const denial = newest && group.find((item) => denies(item, newest));
     if (denial) for (const line of lines) builder.dispute(line, denial);
   }
 
   // Another strength or brand has another code, so an order not to give a medication is also matched by its first word.
   for (const order of prohibitions) {
-    const [substance] = order.entry.incomplete ? [] : words(order.entry.title);
+    const [substance] = words(order.entry.title);
     for (const line of list.current.filter((other) => sameMedication.get(order)?.includes(other) || words(other.title).includes(substance))) {
       builder.contradict(prohibited(line.title, order), line, order);
     }

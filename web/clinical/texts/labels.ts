@@ -97,7 +97,7 @@ export const ELEMENTS: Record<string, Translations> = {
   intent: ["Intent", "Absicht"],
   isSubpotent: ["Reduced potency", "Verminderte Wirksamkeit"],
   issued: ["Issued", "Ausgestellt"],
-  item: ["Items", "Positionen"],
+  item: ["Item", "Position"],
   lastOccurrence: ["Last reaction", "Letzte Reaktion"],
   length: ["Duration", "Dauer"],
   lifecycleStatus: ["Status", "Status"],
