@@ -17,7 +17,7 @@ from consilium.applications.devices.model.acceptance import Binding, Outcome
 from consilium.applications.devices.model.measurements import OXYGEN
 from consilium.applications.devices.model.readings import ClockNote, Reading, Value
 from consilium.applications.devices.model.timestamps import DAY_MS
-from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store import alerts, assignments, device_names
 from consilium.applications.devices.store.alerts import Plan
 from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.store.days import StoredReading, gaps, readings
@@ -63,13 +63,13 @@ class Ward:
         """Assign the sensor to a patient from `since_ms`."""
 
         def write(file: Any) -> None:
-            known = assignments.device_of(file, (SENSOR,))
-            number = assignments.new_device(file, (SENSOR,)) if known is None else known
+            known = device_names.device_of(file, (SENSOR,))
+            number = device_names.new_device(file, (SENSOR,)) if known is None else known
             if known is not None:
                 assignments.release(file, number, since_ms, since_ms)
             assignments.bind(file, number, Binding(who, since_ms), since_ms)
 
-        await self.book.change(write, of_devices=True)
+        await self.book.change(write)
 
 
 async def tell(stage: Stage) -> None:
@@ -131,7 +131,7 @@ async def _measure(ward: Ward) -> None:
 
 async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
     def look(file: Any) -> tuple[list[StoredReading], list[Any]]:
-        own = readings(file, assignments.known_person(file, who), 0, codec.UINT_MAX)
+        own = readings(file, assignments.person_of(file, who), 0, codec.UINT_MAX)
         return own, gaps(file, own)
 
     kept, missing = await ward.book.ask(look)
@@ -148,10 +148,8 @@ async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
 async def _plan(ward: Ward, who: bytes, responders: list[bytes]) -> None:
     plan = Plan("oxygen", new_id(), bytes(ID_BYTES), RULE, responders, 15)
     await client.plan(ward.session, plan.id, contract.rules_digest(plan.salt, RULE), responders, plan.minutes)
-    await ward.book.change(partial(alerts.keep_plan, plan=plan), of_devices=True)
-    await ward.book.change(
-        partial(alerts.watch, who=who, plan=plan.name, now_ms=ward.began_ms), of_devices=True
-    )
+    await ward.book.change(partial(alerts.keep_plan, plan=plan))
+    await ward.book.change(partial(alerts.watch, who=who, plan=plan.name, now_ms=ward.began_ms))
 
 
 async def _record(teller: Teller, ward: Ward, ada: Session) -> None:

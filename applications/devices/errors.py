@@ -33,9 +33,8 @@ BAD_RULE: Final = Refusal(
 )
 BOOK_UNUSABLE: Final = Refusal(
     "devices.book_unusable",
-    "The local database of devices cannot be read or written.",
-    "The message gives the cause. Check the disk and the file permissions, or restore the database from a "
-    "backup.",
+    "An earlier release's file of device data cannot be imported, because the database already has such data.",
+    "Move the file out of the node's folder. To read it, pass it to a command as `--book FILE`.",
 )
 BOUND_ALREADY: Final = Refusal(
     "devices.bound_already",

@@ -9,7 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("devices.sqlite", "Device assignments, readings and alerts."),),
+    stores=(Store("devices.sqlite", "Device assignments, readings and alerts.", schema="store.schema"),),
     portal="portal",
     demo="demo",
 )

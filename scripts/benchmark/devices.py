@@ -21,7 +21,7 @@ from consilium.applications.devices.model.acceptance import Binding
 from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.timestamps import DAY_MS
-from consilium.applications.devices.store import assignments
+from consilium.applications.devices.store import assignments, device_names
 from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.tests.simulate import EVERY_MINUTES, Size, simulate
 from consilium.applications.devices.workflows.recording import record_due
@@ -105,7 +105,7 @@ async def days(
     midnight_ms = session.clock_ms // DAY_MS * DAY_MS - DAY_MS
     async with DeviceDatabase(folder / "charts.sqlite") as book:
         owner = await book.owner(session.identity)
-        await book.change(partial(_bind, patients=patients), of_devices=True)
+        await book.change(partial(_bind, patients=patients))
         for number in range(count):
             await book.take(list(_day(number, midnight_ms)), session.clock_ms)
         begun_s, before, light = time.perf_counter(), time.process_time(), scales.bytes
@@ -130,7 +130,7 @@ async def _patient(cluster: LocalCluster, number: int) -> bytes:
 
 def _bind(file: Any, patients: Sequence[bytes]) -> None:
     for number, who in enumerate(patients):
-        assignments.bind(file, assignments.new_device(file, (f"sensor {number}",)), Binding(who, 0), 0)
+        assignments.bind(file, device_names.new_device(file, (f"sensor {number}",)), Binding(who, 0), 0)
 
 
 def _day(number: int, midnight_ms: int) -> Sequence[Reading]:

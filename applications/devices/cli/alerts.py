@@ -74,7 +74,7 @@ async def plan(
                 # an earlier run ended the plan and was then killed
                 if refusal.code != contract.UNKNOWN_PLAN.code:
                     raise
-            await known.book.change(partial(alerts.drop_plan, name=name), of_devices=True)
+            await known.book.change(partial(alerts.drop_plan, name=name))
             return Answer({"name": name}, f"plan {name} has ended and no longer monitors any patient")
         if not rules or not ask:
             raise Refused("cli.bad_value", "give at least one rule, and a responder with --ask")
@@ -85,7 +85,7 @@ async def plan(
             name, new_id() if before is None else before.id, salt, text, ask, within // contract.MINUTE_MS
         )
         await client.plan(session, made.id, contract.rules_digest(salt, text), ask, made.minutes)
-        await known.book.change(partial(alerts.keep_plan, plan=made), of_devices=True)
+        await known.book.change(partial(alerts.keep_plan, plan=made))
         return output.plans([made], await known.book.ask(alerts.watched))
 
 
@@ -126,9 +126,7 @@ async def watch(
         if not patient:
             raise Refused("cli.bad_value", "name patients with --patient, or give --all")
         for who in patient:
-            await known.book.change(
-                partial(alerts.watch, who=who, plan=name, now_ms=now_ms, is_on=not ends), of_devices=True
-            )
+            await known.book.change(partial(alerts.watch, who=who, plan=name, now_ms=now_ms, is_on=not ends))
     who_ = patient[0].hex() if len(patient) == 1 else f"{len(patient)} patients"
     told = f"Plan {name} {'ends' if ends else 'is followed from now on'} for {who_}. {output.NOT_WOKEN}"
     return Answer({"patients": [who.hex() for who in patient], "plan": name, "is_watched": not ends}, told)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from consilium.appkit import Node, argument, folder_of, identity_id, option
+from consilium.appkit import Node, StoreLocation, argument, identity_id, option
 from consilium.applications.devices.errors import ANOTHERS_BOOK
 from consilium.applications.devices.model.readings import WORD_CHARS_MAX
 from consilium.applications.devices.store import alerts
@@ -26,8 +26,8 @@ BookOption = Annotated[
     Path | None,
     option(
         "--book FILE",
-        "The institution's local database of devices and readings.",
-        show_default=f"`{DATABASE_FILE}` in the node's folder, or in the current folder",
+        "Keep devices and readings in a separate database, in the folder `FILE.database`.",
+        show_default=f"the node's database, or else `{DATABASE_FILE}` in the current folder",
     ),
 ]
 
@@ -90,12 +90,13 @@ async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIter
     """
     known = await session.identity_of(session.identity)
     who = known.sponsor if known.kind in EMPLOYED and known.sponsor else session.identity
-    folder = folder_of(chosen)
-    if path is None and folder is not None and not (folder / DATABASE_FILE).exists():
-        owner = chosen.institution().identity
-        if owner != who:
-            raise ANOTHERS_BOOK(f"{folder} is a node of {owner.hex()}, but the signer belongs to {who.hex()}")
-    async with DeviceDatabase(path or (folder or Path()) / DATABASE_FILE) as book:
+    async with DeviceDatabase(StoreLocation.of(session, chosen, DATABASE_FILE, path)) as book:
+        database = book.database
+        if database.config is not None and database.wallet is not None and database.wallet.identity != who:
+            owner = database.wallet.identity.hex()
+            raise ANOTHERS_BOOK(
+                f"{database.folder} is a node of {owner}, but the signer belongs to {who.hex()}"
+            )
         yield OpenedDatabase(book, await book.owner(who, local_time_zone()))
 
 

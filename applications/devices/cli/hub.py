@@ -117,11 +117,21 @@ async def gateway(
     return output.taken(tally, wrong, done)
 
 
+async def _has_news(at: Gateway) -> bool:
+    """Return whether an alert is waiting. If the database is unavailable, the next minute's work reports that."""
+    try:
+        return await at.has_news()
+    except Refused as refusal:
+        if not is_network_outage(refusal):
+            raise
+        return False
+
+
 async def _run_every_minute(at: Gateway, report: Report, tally: listener.Tally) -> None:
     """Run the gateway's periodic work every minute, retrying while the network is unreachable."""
     minute, is_told = 0, False
     while True:
-        if at.minute != minute or await at.has_news():
+        if at.minute != minute or await _has_news(at):
             minute = at.minute
             try:
                 done = await at.tick()
@@ -129,7 +139,7 @@ async def _run_every_minute(at: Gateway, report: Report, tally: listener.Tally) 
                 if not is_network_outage(refusal):
                     raise
                 if not is_told:
-                    report.note(f"{refusal}: incoming readings are stored and will be anchored later")
+                    report.note(f"{refusal}: acknowledged readings are stored and will be anchored later")
                 is_told = True
             else:
                 is_told = False

@@ -23,7 +23,7 @@ from consilium.applications.devices.cli.context import BookOption, DeviceArgumen
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.errors import NOT_A_PATIENT
 from consilium.applications.devices.model.acceptance import Binding
-from consilium.applications.devices.store import assignments, patients
+from consilium.applications.devices.store import assignments, device_names, patients
 from consilium.applications.devices.store.days import StoredReading, gaps, readings
 from consilium.client import Session, general_compartment, lacks_reason
 from consilium.contracts.api import DAY_MS, classes, identity
@@ -100,7 +100,7 @@ async def readings_(
     def look(
         file: Any, since_ms: int
     ) -> tuple[str, list[StoredReading], list[Any], list[tuple[str, str, int]]]:
-        number = None if device is None else assignments.require_device(file, device)
+        number = None if device is None else device_names.require_device(file, device)
         people = [patient] if patient is not None else []
         if number is not None and patient is None:
             people = list({one.person for one in assignments.bindings_of(file, number)})
@@ -109,11 +109,11 @@ async def readings_(
         found = [
             one
             for who in people
-            for one in readings(file, assignments.known_person(file, who), since_ms, codec.UINT_MAX)
+            for one in readings(file, assignments.person_of(file, who), since_ms, codec.UINT_MAX)
             if number in (None, one.device)
         ]
         found.sort(key=lambda one: one.moment_ms)
-        title = people[0].hex() if number is None else assignments.label_of(file, number)
+        title = people[0].hex() if number is None else device_names.label_of(file, number)
         own = assignments.devices_of(file, people[0]) if number is None else [number]
         return title, found, gaps(file, found), assignments.refused(file, own, since_ms)
 
@@ -178,20 +178,18 @@ async def bind(
     now_ms = session.clock_ms
 
     def write(file: Any, binding: Binding) -> tuple[int, str, list[str], bool]:
-        known, near = assignments.find_device(file, device), []
+        known, near = device_names.find_device(file, device), []
         if known is None:
-            near = assignments.similar_serials(file, device)
-            known = assignments.new_device(file, (device,))
+            near = device_names.similar_serials(file, device)
+            known = device_names.new_device(file, (device,))
         others = {one.person for one in assignments.bindings_of(file, known)} - {patient}
         assignments.bind(file, known, binding, now_ms)
-        return known, assignments.label_of(file, known), near, bool(others)
+        return known, device_names.label_of(file, known), near, bool(others)
 
     async with opened(session, chosen, book) as known:
         since_ms = now_ms if since is None else since.ms(now_ms, known.zone)
         binding = Binding(patient, since_ms, is_cleared=cleared, sensitivity=code)
-        number, device, near, was_others = await known.book.change(
-            partial(write, binding=binding), of_devices=True
-        )
+        number, device, near, was_others = await known.book.change(partial(write, binding=binding))
         taken = await known.book.take_up(number)
         unfounded = await lacks_reason(session, known.owner.who, patient)
         since_ = output.clock(binding.since_ms, known.zone)
@@ -233,10 +231,10 @@ async def release(
         until_ms = now_ms if at is None else at.ms(now_ms, known.zone)
 
         def write(file: Any) -> tuple[str, Binding]:
-            number = assignments.require_device(file, device)
-            return assignments.label_of(file, number), assignments.release(file, number, until_ms, now_ms)
+            number = device_names.require_device(file, device)
+            return device_names.label_of(file, number), assignments.release(file, number, until_ms, now_ms)
 
-        device, was = await known.book.change(write, of_devices=True)
+        device, was = await known.book.change(write)
         until = output.clock(until_ms, known.zone)
     value = {"device": device, "patient": was.person.hex(), "until_ms": until_ms}
     return Answer(
@@ -252,12 +250,12 @@ async def stop(session: Session, chosen: Node, device: DeviceArgument, *, book: 
     now_ms = session.clock_ms
 
     def write(file: Any) -> str:
-        number = assignments.require_device(file, device)
+        number = device_names.require_device(file, device)
         assignments.revoke(file, number, now_ms, now_ms)
-        return assignments.label_of(file, number)
+        return device_names.label_of(file, number)
 
     async with opened(session, chosen, book) as known:
-        device = await known.book.change(write, of_devices=True)
+        device = await known.book.change(write)
     return Answer(
         {"device": device, "stopped_ms": now_ms}, f"{device} is stopped: its readings will be rejected"
     )

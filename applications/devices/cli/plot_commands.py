@@ -85,7 +85,7 @@ async def plot(
         until_ms = min(end_ms, max(now_ms, first_ms + 1))  # do not show the future as a gap
 
         def look(file: Any) -> tuple[list[StoredReading], list[days.Gap]]:
-            found = days.readings(file, assignments.known_person(file, patient), first_ms, until_ms)
+            found = days.readings(file, assignments.person_of(file, patient), first_ms, until_ms)
             return found, days.gaps(file, found)
 
         kept, missing = await known.book.ask(look)

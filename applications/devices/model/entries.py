@@ -111,10 +111,10 @@ def reading_of(raw: bytes) -> Reading:
     return entry.reading
 
 
-def leaves(secret: bytes, first: int, last: int, numbered: Sequence[tuple[int, bytes]]) -> list[bytes]:
-    """Return the leaf hashes for numbered entries. An extra first leaf hides whether there are any entries."""
+def leaves(secret: bytes, first: int, last: int, hashes: Sequence[bytes]) -> list[bytes]:
+    """Return a batch's leaves from its entries' hashes. An extra first leaf hides whether there are any entries."""
     opening = _OPENING.digest(secret, first.to_bytes(8, "big"), last.to_bytes(8, "big"))
-    return [merkle.leaf_hash(opening), *(_leaf(raw, _salt(secret, number)) for number, raw in numbered)]
+    return [merkle.leaf_hash(opening), *hashes]
 
 
 def root_of(hashes: Sequence[bytes]) -> Digest:
@@ -122,22 +122,17 @@ def root_of(hashes: Sequence[bytes]) -> Digest:
     return merkle.merkle_root_of_hashes(hashes)
 
 
-def show(secret: bytes, first: int, last: int, numbered: Sequence[tuple[int, bytes]], number: int) -> Shown:
-    """Build the inclusion proof for the entry with this number. Raises ValueError if it is not in the range."""
-    place = [one for one, _ in numbered].index(number)
-    path = merkle.inclusion_proof_of_hashes(leaves(secret, first, last, numbered), place + 1)
-    return Shown(numbered[place][1], _salt(secret, number), path)
-
-
 def is_included_in(shown: Shown, root: bytes) -> bool:
     """Verify that a disclosed entry is included under a root."""
-    leaf, path = _leaf(shown.entry, shown.salt), shown.path
+    leaf, path = leaf_of(shown.entry, shown.salt), shown.path
     return merkle.verify_inclusion(leaf, path.index, path.size, path.path, root)
 
 
-def _salt(secret: bytes, number: int) -> bytes:
+def derived_salt(secret: bytes, number: int) -> bytes:
+    """Return the salt that earlier releases used for an entry. New entries have random salts."""
     return _SALT.digest(secret, number.to_bytes(8, "big"))[:SALT_BYTES]
 
 
-def _leaf(raw: bytes, salt: bytes) -> bytes:
+def leaf_of(raw: bytes, salt: bytes) -> bytes:
+    """Return the leaf hash of an encoded entry."""
     return merkle.leaf_hash(_ENTRY.digest(salt, raw))

@@ -37,5 +37,9 @@ def is_same(name: str, typed: str) -> bool:
 
 def matches_suffix(name: str, typed: str) -> bool:
     """Return whether the typed text matches whole words at the end of an identifier."""
-    meant = folded(typed)
-    return any(folded(name[word.start() :]) == meant for word in _WORD.finditer(name))
+    return folded(typed) in suffixes(name)
+
+
+def suffixes(name: str) -> set[str]:
+    """Return each normalised run of whole words at the end of an identifier."""
+    return {folded(name[word.start() :]) for word in _WORD.finditer(name)}

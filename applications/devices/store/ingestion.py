@@ -1,15 +1,18 @@
-"""Write incoming readings to the local database, caching each device's state in memory.
+"""Write a batch of incoming readings within one database transaction.
 
 `acceptance` decides each reading's outcome. This module appends a log entry for new data, stores the reading under
 its device, run and number, and schedules the patient's daily record. Rejected readings are kept in case an
 assignment is recorded later, up to a limit per device because senders are not authenticated.
+
+The state of the batch's devices is loaded together and new rows are written together, so a new reading from a known
+device needs no statement of its own.
 """
 
 from __future__ import annotations
 
-import sqlite3
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Collection, Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -17,6 +20,8 @@ from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.errors import BOUND_TO_NOBODY, IN_THE_FUTURE, WHOSE_IS_UNKNOWN
 from consilium.applications.devices.model import acceptance
 from consilium.applications.devices.model.acceptance import (
+    UNCOUNTED,
+    Binding,
     Clock,
     DeviceState,
     Outcome,
@@ -24,332 +29,371 @@ from consilium.applications.devices.model.acceptance import (
     SequencePosition,
     Verdict,
 )
-from consilium.applications.devices.model.alert_rules import Rule, ThresholdRule
-from consilium.applications.devices.model.entries import Came, Compared, reading_of
+from consilium.applications.devices.model.alert_rules import ThresholdRule
+from consilium.applications.devices.model.entries import Came, Compared
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.store.alerts import ReadingPosition, check_threshold, rules_by_person
-from consilium.applications.devices.store.assignments import (
-    append,
-    bindings_of,
-    devices_without_data,
-    next_rejected_index,
-    person_of,
-    recognise,
-)
+from consilium.applications.devices.store.assignments import ERASED, bindings_by_device, identity_of
 from consilium.applications.devices.store.days import Day, Days, ReadingFlag, mark_days
+from consilium.applications.devices.store.device_names import devices_named, recognise
+from consilium.applications.devices.store.log import Content, LogWriter, content_row
+from consilium.applications.devices.store.reading_rows import (
+    ReadingDetails,
+    details_of,
+    is_row,
+    next_rejected_index,
+    run_row,
+    stored_number,
+)
+from consilium.applications.devices.store.sql import sa, tables
+from consilium.contracts.api import GENERAL
+
+if TYPE_CHECKING:
+    from consilium.applications.devices.model.alert_rules import Rule
+    from consilium.database import DatabaseTransaction, PatientRef
 
 REFUSED_KEPT_MAX: Final = 10_000
 """The maximum number of rejected readings stored per device. Further ones are only reported to the sender."""
 REFUSED_ALIKE_MAX: Final = 100
 """The maximum number of rejected readings under one number that are checked for duplicates."""
-CACHED_DEVICES_MAX: Final = 250_000
-"""The maximum number of devices in the cache."""
 
-_ONE: Final = "device = ? AND run = ? AND number = ? AND nth = ?"
+_UNASSIGNED: Final = (BOUND_TO_NOBODY.code, WHOSE_IS_UNKNOWN.code)
 
 
-class CachedDevice:
-    """The cached state of one device. Implements `acceptance.DeviceHistory`."""
+def take(
+    transaction: DatabaseTransaction, came: Sequence[Reading | ClockNote], now_ms: int
+) -> list[Outcome | None]:
+    """Store readings and clock comparisons, and return their outcomes. See `DeviceDatabase.take`."""
+    senders = list(dict.fromkeys(one.device for one in came))
+    named = devices_named(transaction, {name for names in senders for name in names})
+    numbers: dict[Names, int] = {}
+    sending: set[int] = set()
+    for names in senders:
+        known = min(named.keys() & names, default=None)
+        numbers[names] = recognise(transaction, names, sending) if known is None else named[known]
+        sending.add(numbers[names])
+    batch = _Batch(transaction, sending, now_ms)
+    outcomes = [batch.receive(batch.devices[numbers[one.device]], one, now_ms) for one in came]
+    batch.finish()
+    return outcomes
 
-    __slots__ = ("_file", "heard_ms", "id", "is_changed", "known", "refused", "runs")
 
-    def __init__(self, file: sqlite3.Connection, number: int, known: DeviceState) -> None:
-        self._file = file
-        self.id = number
-        self.known = known
-        self.runs: dict[int, tuple[Run | None, bool]] = {}
-        """The loaded runs, each with a flag for unsaved changes."""
-        self.heard_ms = 0
-        self.refused: int | None = None
-        self.is_changed = False
+def unassigned_entries(transaction: DatabaseTransaction, device: int) -> list[int]:
+    """Return the log entries of a device's readings that were rejected for lack of a known patient, oldest first."""
+    c = tables.READINGS.c
+    query = sa.select(c.entry).where(c.device == device, c.code.is_not(None), c.code.in_(_UNASSIGNED))
+    return sorted(transaction.execute(query).scalars())
+
+
+def take_up(transaction: DatabaseTransaction, device: int, entries: Sequence[int]) -> int:
+    """Re-evaluate readings from `unassigned_entries`, and return how many are accepted."""
+    batch, c, log = _Batch(transaction, [device], 0), tables.READINGS.c, tables.ENTRIES.c
+    query = sa.select(tables.READINGS, log.minute).where(log.number == c.entry, c.code.in_(_UNASSIGNED))
+    accepted = 0
+    for (
+        entry
+    ) in entries:  # Accepting one reading may delete a later one, so each is read when its turn comes.
+        if (row := transaction.execute(query.where(c.entry == entry)).first()) is not None:
+            accepted += batch.reconsider(batch.devices[device], row)
+    batch.finish()
+    return accepted
+
+
+class _Device:
+    """The state of one device during a batch. Implements `acceptance.DeviceHistory`."""
+
+    __slots__ = ("_batch", "changed_runs", "heard_ms", "id", "known", "rejected", "runs")
+
+    def __init__(self, batch: _Batch, row: sa.Row[Any], bindings: Sequence[Binding]) -> None:
+        self._batch = batch
+        self.id: int = row.id
+        self.known = DeviceState(bindings, row.revoked_ms, Clock(row.moved_ms, row.is_noted), row.run)
+        self.heard_ms: int = row.heard_ms or 0
+        self.rejected = 0
+        self.runs: dict[int, Run | None] = {}
+        self.changed_runs: dict[int, Run] = {}
 
     def run(self, run: int) -> Run | None:
-        """Implement the `Shelf` query of this name from the database."""
+        """Implement `DeviceHistory.run`."""
         if run not in self.runs:
-            asked = """SELECT newest, newest_ms, moved_ms, is_noted, is_proven FROM runs
-                WHERE device = ? AND run = ?"""
-            row = self._file.execute(asked, (self.id, run)).fetchone()
-            found = None if row is None else Run(row[0], row[1], Clock(row[2], bool(row[3])), bool(row[4]))
-            self.runs[run] = (found, False)
-        return self.runs[run][0]
+            c = tables.RUNS.c
+            query = tables.RUNS.select().where(c.device == self.id, c.run == run)
+            row = self._batch.transaction.execute(query).first()
+            self.runs[run] = None if row is None else _run_of(row)
+        return self.runs[run]
 
     def before(self, place: SequencePosition) -> Sequence[Reading]:
-        """Implement the `Shelf` query of this name from the database."""
+        """Implement `DeviceHistory.before`."""
         run = self.run(place.run)
-        if run is None or (place.run != acceptance.UNCOUNTED and place.number > run.newest):
+        if run is None or (place.run != UNCOUNTED and place.number > run.newest):
             return ()
-        asked = """SELECT raw FROM readings JOIN entries ON entries.number = readings.entry
-            WHERE device = ? AND run = ? AND readings.number = ? AND code IS NULL ORDER BY nth"""
-        return [reading_of(raw) for (raw,) in self._file.execute(asked, (self.id, *place))]
+        rows = self._batch.rows_at(self, place)
+        return [details_of(self._batch.transaction, row).reading for row in rows]
 
     def whose(self, place: SequencePosition) -> bytes | None:
-        """Implement the `Shelf` query of this name from the database."""
-        asked = """SELECT who FROM readings JOIN people ON people.id = person
-            WHERE device = ? AND run = ? AND number = ? AND nth = 0"""
-        found = self._file.execute(asked, (self.id, *place)).fetchone()
-        return None if found is None else bytes(found[0])
+        """Implement `DeviceHistory.whose`."""
+        rows = self._batch.rows_at(self, place)
+        return identity_of(self._batch.transaction, rows[0].patient) if rows and rows[0].nth == 0 else None
 
     def beside(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
-        """Implement the `Shelf` query of this name from the database."""
-        asked = """SELECT moment_ms FROM readings JOIN entries ON entries.number = entry
-            WHERE device = ? AND run = ? AND readings.number > ? AND nth = 0 AND minute <= ?
-            ORDER BY readings.number LIMIT 1"""
-        after = self._file.execute(asked, (self.id, *place, minute)).fetchone()
-        if after is None:
+        """Implement `DeviceHistory.beside`."""
+        self._batch.flush()
+        c, log, execute = tables.READINGS.c, tables.ENTRIES.c, self._batch.transaction.execute
+        times = sa.select(c.moment_ms).where(c.device == self.id, c.run == place.run, c.nth == 0).limit(1)
+        later = times.where(c.number > place.number, log.number == c.entry, log.minute <= minute)
+        if (after_ms := execute(later.order_by(c.number)).scalar()) is None:
             return None
-        asked = """SELECT moment_ms FROM readings WHERE device = ? AND run = ? AND number < ? AND nth = 0
-            ORDER BY number DESC LIMIT 1"""
-        found = self._file.execute(asked, (self.id, *place)).fetchone()
-        return 0 if found is None else found[0], after[0]
+        return execute(times.where(c.number < place.number).order_by(c.number.desc())).scalar() or 0, after_ms
+
+    def holder(self, time_ms: int) -> bytes | None:
+        """Return the patient who had the device at a time, or ERASED, or None."""
+        return next((one.person for one in self.known.bindings if one.holds(time_ms)), None)
+
+    def advance(self, outcome: Outcome, run: Run | None) -> None:
+        """Record the state of a run after a reading that was not rejected."""
+        number = outcome.place.run
+        if run is not None and run is not self.runs.get(number):
+            self.runs[number] = self.changed_runs[number] = run
+        if outcome.verdict is not Verdict.REPEATED and number > (
+            -1 if self.known.run is None else self.known.run
+        ):
+            self.known = self.known._replace(run=number)
 
 
-class ReadingIngester:
-    """Processes incoming readings, in the database thread and within a database transaction."""
+class _Batch:
+    """The devices that one transaction concerns, and the rows that it has not written yet."""
 
-    def __init__(self, file: sqlite3.Connection) -> None:
-        self._file = file
-        self._devices: dict[Names, CachedDevice] = {}
-        self._typed: dict[str, int] | None = None
-        """The cached result of `assignments.devices_without_data`."""
-        self._by_id: dict[int, CachedDevice] = {}
-        """The cached devices by row id, so that all names of a device share one object."""
-        self._people: dict[bytes, int] = {}
-        self._days: Days | None = None
-        self._changed: dict[Day, int] = {}
-        """The days that received new data, with its arrival time."""
-        self._rules: dict[int, list[tuple[str, Rule]]] | None = None
-        self._marked: set[Day] = set()
-        """The days that are already scheduled for recording in the database."""
-        self._version = -1
+    def __init__(self, transaction: DatabaseTransaction, devices: Collection[int], now_ms: int) -> None:
+        self.transaction = transaction
+        self._log = LogWriter(transaction, now_ms)
+        self._days = Days.of(transaction)
+        self._new_rows: list[dict[str, Any]] = []
+        self._new_places: set[tuple[int, SequencePosition]] = set()
+        self._repeats: list[dict[str, int]] = []
+        self._changed_days: dict[Day, int] = {}
+        bindings = bindings_by_device(transaction, devices)
+        rows = transaction.execute(tables.DEVICES.select().where(tables.DEVICES.c.id.in_(devices)))
+        self.devices = {row.id: _Device(self, row, bindings[row.id]) for row in rows}
+        people = {one.person for own in bindings.values() for one in own} - {ERASED}
+        self._people = {who: transaction.database.patient_ref(who) for who in people}
+        self._rules: dict[PatientRef, list[tuple[str, Rule]]] = rules_by_person(
+            transaction, self._people.values()
+        )
+        runs, known, c = tables.RUNS.c, tables.DEVICES.c, tables.READINGS.c
+        latest = tables.RUNS.select().where(
+            known.id.in_(devices), runs.device == known.id, runs.run == known.run
+        )
+        for row in transaction.execute(latest):
+            self.devices[row.device].runs[row.run] = _run_of(row)
+        rejected = sa.select(c.device, sa.func.count().label("total")).where(
+            c.device.in_(devices), c.code.is_not(None)
+        )
+        for row in transaction.execute(rejected.group_by(c.device)):
+            self.devices[row.device].rejected = row.total
 
-    def forget(self, *, days_alone: bool = False) -> None:
-        """Clear the caches because other code is changing the database."""
-        self._marked.clear()
-        self._changed.clear()
-        if not days_alone:
-            self._devices.clear()
-            self._typed = None
-            self._by_id.clear()
-            self._people.clear()
-            self._days = None
-            self._rules = None
-
-    def take(self, came: Sequence[Reading | ClockNote], now_ms: int) -> list[Outcome | None]:
-        """Store a batch of readings and clock comparisons, and return their outcomes. See `Book.take`."""
-        (version,) = self._file.execute("PRAGMA data_version").fetchone()
-        if version != self._version or len(self._devices) > CACHED_DEVICES_MAX:
-            self.forget()  # another process has written to the database
-            self._version = version
-        touched: dict[int, CachedDevice] = {}
-        outcomes: list[Outcome | None] = []
-        for one in came:
-            device = self._device(one.device)
-            touched[device.id] = device
-            if isinstance(one, ClockNote):
-                device.known = device.known._replace(clock=acceptance.clock_of(one))
-                device.is_changed = True
-                append(self._file, Compared(one), now_ms)
-                outcomes.append(None)
-                continue
-            arrived_ms = min(one.arrived_ms or now_ms, now_ms)
-            outcome = self._one(device, one, arrived_ms, now_ms)
-            device.heard_ms = max(device.heard_ms, arrived_ms)
-            outcomes.append(outcome)
-        self._keep(touched.values())
-        return outcomes
-
-    def take_up(self, number: int) -> int:
-        """Re-evaluate a device's readings that were rejected for lack of a known patient.
-
-        Return how many are accepted.
-        """
-        asked = """SELECT run, readings.number, nth, entry, minute, raw FROM readings
-            JOIN entries ON entries.number = entry WHERE device = ? AND code IN (?, ?) ORDER BY entry"""
-        device, taken = self._read(number), 0
-        codes = (BOUND_TO_NOBODY.code, WHOSE_IS_UNKNOWN.code)
-        for *where, entry, minute, raw in self._file.execute(asked, (number, *codes)).fetchall():
-            reading = reading_of(raw)
-            arrived_ms = reading.arrived_ms or 0
-            heard_ms = arrived_ms if arrived_ms // MINUTE_MS == minute else (minute + 1) * MINUTE_MS - 1
-            outcome, run = acceptance.take(reading, arrived_ms, device, heard_ms)
-            if outcome.refusal is not None:
-                said = f"UPDATE readings SET code = ? WHERE {_ONE}"
-                self._file.execute(said, (outcome.refusal.code, number, *where))
-                continue
-            self._file.execute(f"DELETE FROM readings WHERE {_ONE}", (number, *where))
-            if outcome.verdict is Verdict.REPEATED:
-                continue
-            taken += 1
-            device.runs[outcome.place.run] = (run, True)
-            device.known = device.known._replace(run=max(device.known.run or 0, outcome.place.run))
-            device.is_changed = True
-            self._write(device, reading, outcome, entry)
-        self._keep([device])
-        return taken
-
-    def _one(self, device: CachedDevice, reading: Reading, arrived_ms: int, now_ms: int) -> Outcome:
-        outcome, run = acceptance.take(reading, arrived_ms, device, now_ms)
-        place = outcome.place
-        if run is not None and run is not device.runs.get(place.run, (None, False))[0]:
-            device.runs[place.run] = (run, True)
-        if outcome.verdict is Verdict.REPEATED:
-            said = "UPDATE readings SET times = times + 1 WHERE device = ? AND run = ? AND number = ? AND nth = 0"
-            self._file.execute(said, (device.id, *place))
+    def receive(self, device: _Device, came: Reading | ClockNote, now_ms: int) -> Outcome | None:
+        """Process a reading or clock comparison that has just arrived."""
+        if isinstance(came, ClockNote):
+            device.known = device.known._replace(clock=acceptance.clock_of(came))
+            self._log.add(Compared(came), None)
+            return None
+        arrived_ms = min(came.arrived_ms or now_ms, now_ms)
+        device.heard_ms = max(device.heard_ms, arrived_ms)
+        outcome, run = acceptance.take(came, arrived_ms, device, now_ms)
+        if _is_erased(device, outcome, arrived_ms):
+            return outcome._replace(verdict=Verdict.REFUSED, holder=None, refusal=BOUND_TO_NOBODY)
+        if outcome.verdict is not Verdict.REFUSED:
+            device.advance(outcome, run)
+        elif self._was_rejected(device, came, outcome) or device.rejected >= REFUSED_KEPT_MAX:
             return outcome
-        if outcome.verdict is Verdict.REFUSED:
-            if self._was_refused(device, reading, outcome):
-                return outcome
-            device.refused = self._refused(device) + 1
-            if device.refused > REFUSED_KEPT_MAX:
-                return outcome
-        elif place.run > (-1 if device.known.run is None else device.known.run):
-            device.known = device.known._replace(run=place.run)
-            device.is_changed = True
-        came = msgspec.structs.replace(reading, arrived_ms=arrived_ms)
-        entry = append(self._file, Came(came), now_ms)
-        self._write(device, came, outcome, entry)
+        if outcome.verdict is Verdict.REPEATED:
+            self._repeats.append(self._key(device, outcome.place))
+        else:
+            came = msgspec.structs.replace(came, arrived_ms=arrived_ms)
+            self._add(device, came, outcome, *self._log.add_hash(Came(came)))
         return outcome
 
-    def _was_refused(self, device: CachedDevice, reading: Reading, outcome: Outcome) -> bool:
+    def reconsider(self, device: _Device, row: sa.Row[Any]) -> bool:
+        """Process a rejected reading again. Return whether it is now accepted."""
+        details, readings = details_of(self.transaction, row), tables.READINGS
+        reading = details.reading
+        arrived_ms = reading.arrived_ms or 0
+        heard_ms = arrived_ms if arrived_ms // MINUTE_MS == row.minute else (row.minute + 1) * MINUTE_MS - 1
+        outcome, run = acceptance.take(reading, arrived_ms, device, heard_ms)
+        person = self._likely_patient(device, outcome.moment_ms, arrived_ms)
+        is_erased = _is_erased(device, outcome, arrived_ms)
+        if outcome.refusal is not None and not is_erased:
+            packed = self.transaction.pack(person, details)
+            values = {"code": outcome.refusal.code, "patient": person, "details": packed}
+            self.transaction.execute(readings.update().where(is_row(row)), values)
+            return False
+        if outcome.verdict is Verdict.REPEATED:
+            self._retire(device, row, person)
+            return False
+        self.transaction.execute(readings.delete().where(is_row(row)))
+        device.rejected -= 1
+        if not is_erased:
+            device.advance(outcome, run)
+            self._add(device, reading, outcome, row.entry, details.content)
+        return not is_erased
+
+    def rows_at(
+        self, device: _Device, place: SequencePosition, *, rejected: bool = False
+    ) -> Sequence[sa.Row[Any]]:
+        """Return the accepted or the rejected readings under a number."""
+        if rejected and not device.rejected:
+            return ()
+        if (device.id, place) in self._new_places:
+            self.flush()
+        return self.transaction.execute(_select_at(rejected=rejected), self._key(device, place)).all()
+
+    def flush(self) -> None:
+        """Write the new log entries and readings, so that queries see them."""
+        self._log.flush()
+        self.transaction.insert(tables.READINGS, self._new_rows)
+        self._new_rows = []
+        self._new_places.clear()
+
+    def finish(self) -> None:
+        """Write all changes."""
+        self.flush()
+        transaction, c = self.transaction, tables.READINGS.c
+        if self._repeats:
+            repeated = tables.READINGS.update().where(_is_at(), c.nth == 0).values(times=c.times + 1)
+            transaction.execute(repeated, self._repeats)
+        states = [
+            {
+                "at_device": one.id,
+                "heard_ms": one.heard_ms or None,
+                "moved_ms": one.known.clock.moved_ms,
+                "is_noted": one.known.clock.is_noted,
+                "run": one.known.run,
+            }
+            for one in self.devices.values()
+        ]
+        transaction.execute(
+            tables.DEVICES.update().where(tables.DEVICES.c.id == sa.bindparam("at_device")), states
+        )
+        runs = [run_row(one.id, *run) for one in self.devices.values() for run in one.changed_runs.items()]
+        transaction.upsert(tables.RUNS, runs)
+        mark_days(transaction, self._changed_days, self._days)
+
+    def _key(self, device: _Device, place: SequencePosition) -> dict[str, int]:
+        return {
+            "at_device": device.id,
+            "at_run": place.run,
+            "at_number": stored_number(self.transaction, place),
+        }
+
+    def _likely_patient(self, device: _Device, moment_ms: int, arrived_ms: int) -> PatientRef | None:
+        """Return the patient whose key encrypts a rejected reading, so that their erasure includes it."""
+        return self._people.get(device.holder(moment_ms) or device.holder(arrived_ms) or ERASED)
+
+    def _was_rejected(self, device: _Device, reading: Reading, outcome: Outcome) -> bool:
         """Return whether an identical reading was already rejected, and if so increment its count."""
-        refusal = None if outcome.refusal is None else outcome.refusal.code
-        for nth, code, before in self._refused_at(device, outcome.place):
-            if (code, before.taken_ms, before.values) == (refusal, reading.taken_ms, reading.values):
-                said = f"UPDATE readings SET times = times + 1 WHERE {_ONE}"
-                self._file.execute(said, (device.id, *outcome.place, nth))
+        code = None if outcome.refusal is None else outcome.refusal.code
+        for row in self.rows_at(device, outcome.place, rejected=True):
+            before = details_of(self.transaction, row).reading
+            if (row.code, before.taken_ms, before.values) == (code, reading.taken_ms, reading.values):
+                self.transaction.execute(
+                    tables.READINGS.update().where(is_row(row)), {"times": row.times + 1}
+                )
                 return True
         return False
 
-    def _refused_at(self, device: CachedDevice, place: SequencePosition) -> list[tuple[int, str, Reading]]:
-        """Return the rejected readings under a number with their error codes.
-
-        Skips the query if the device has none.
-        """
-        if not self._refused(device):
-            return []
-        asked = f"""SELECT nth, code, raw FROM readings JOIN entries ON entries.number = entry
-            WHERE device = ? AND run = ? AND readings.number = ? AND nth < 0
-            ORDER BY nth LIMIT {REFUSED_ALIKE_MAX}"""
-        found = self._file.execute(asked, (device.id, *place)).fetchall()
-        return [(nth, code, reading_of(raw)) for nth, code, raw in found]
-
-    def _accept(self, device: CachedDevice, reading: Reading, place: SequencePosition) -> None:
-        """Delete earlier rejections of a reading that is now accepted.
+    def _retire_rejections(
+        self, device: _Device, reading: Reading, place: SequencePosition, person: PatientRef
+    ) -> None:
+        """Retire earlier rejections of a reading that is now accepted.
 
         A rejection must have the same values and time, or a future time, since the sender may have corrected its
         clock. One with any other time may be a different reading.
         """
-        for nth, code, before in self._refused_at(device, place):
-            is_its_time = before.taken_ms == reading.taken_ms or code == IN_THE_FUTURE.code
+        for row in self.rows_at(device, place, rejected=True):
+            before = details_of(self.transaction, row).reading
+            is_its_time = before.taken_ms == reading.taken_ms or row.code == IN_THE_FUTURE.code
             if is_its_time and acceptance.same_values(before.values, reading.values):
-                self._file.execute(f"DELETE FROM readings WHERE {_ONE}", (device.id, *place, nth))
-                device.refused = self._refused(device) - 1
+                self._retire(device, row, person)
 
-    def _write(self, device: CachedDevice, reading: Reading, outcome: Outcome, entry: int) -> None:
-        nth, holder = 0, outcome.holder
-        whose = (None, None) if holder is None else (self._person(holder.person), holder.sensitivity)
+    def _retire(self, device: _Device, row: sa.Row[Any], person: PatientRef | None) -> None:
+        """Delete a rejected reading, and keep its content in the log."""
+        content = details_of(self.transaction, row).content
+        self.transaction.execute(tables.READINGS.delete().where(is_row(row)))
+        self.transaction.insert(tables.CONTENTS, content_row(self.transaction, row.entry, content, person))
+        device.rejected -= 1
+
+    def _add(self, device: _Device, reading: Reading, outcome: Outcome, entry: int, content: Content) -> None:
+        transaction, place, moment_ms = self.transaction, outcome.place, outcome.moment_ms
+        arrived_ms, number = reading.arrived_ms or moment_ms, stored_number(transaction, place)
         marks = ReadingFlag.LATE * outcome.is_late | ReadingFlag.OUT_OF_ORDER * outcome.is_out_of_order
         marks |= ReadingFlag.UNTIMED * (not outcome.is_timed)
-        moment_ms = outcome.moment_ms
-        if outcome.verdict is Verdict.CONTRADICTING:  # it belongs to the same patient as the first reading
+        person: PatientRef | None
+        sensitivity: int | None
+        if outcome.holder is not None:
+            nth, person, sensitivity = 0, self._people[outcome.holder.person], outcome.holder.sensitivity
+        elif outcome.verdict is Verdict.CONTRADICTING:  # It belongs to the same patient as the first reading.
             marks |= ReadingFlag.CONTRADICTS
-            asked = """SELECT MAX(nth) + 1, person, sensitivity FROM readings
-                WHERE device = ? AND run = ? AND number = ?"""
-            nth, *whose = self._file.execute(asked, (device.id, *outcome.place)).fetchone()
-        # stored separately from any accepted reading with this number
-        elif outcome.verdict is Verdict.REFUSED:
-            nth = next_rejected_index(self._file, device.id, outcome.place)
-            moment_ms = min(
-                moment_ms, reading.arrived_ms or moment_ms
-            )  # otherwise a future time would count as rejected today on every day until then
-        if outcome.verdict is not Verdict.REFUSED:
-            self._accept(device, reading, outcome.place)
-        code = None if outcome.refusal is None else outcome.refusal.code
-        moved_ms = outcome.clock.moved_ms
-        row = (
-            device.id,
-            *outcome.place,
-            nth,
-            entry,
-            moment_ms,
-            *whose,
-            int(marks),
-            moved_ms,
-            code,
-            1,
+            last = self.rows_at(device, place)[-1]
+            nth, person, sensitivity = last.nth + 1, last.patient, details_of(transaction, last).sensitivity
+        else:
+            is_first = not self.rows_at(device, place, rejected=True)
+            nth = -1 if is_first else next_rejected_index(transaction, device.id, place.run, number)
+            person, sensitivity = self._likely_patient(device, moment_ms, arrived_ms), None
+            # A future time would otherwise count as rejected today on every day until then.
+            moment_ms = min(moment_ms, arrived_ms)
+            device.rejected += 1
+        if person is not None and outcome.refusal is None:
+            self._retire_rejections(device, reading, place, person)
+            self._changed_days[Day(person, self._days.number(moment_ms), sensitivity or GENERAL)] = arrived_ms
+        details = ReadingDetails(content, place.number, sensitivity, outcome.clock.moved_ms)
+        self._new_places.add((device.id, place))
+        self._new_rows.append(
+            {
+                "device": device.id,
+                "run": place.run,
+                "number": number,
+                "nth": nth,
+                "entry": entry,
+                "moment_ms": moment_ms,
+                "patient": person,
+                "marks": int(marks),
+                "code": None if outcome.refusal is None else outcome.refusal.code,
+                "times": 1,
+                "details": transaction.pack(person, details),
+            }
         )
-        said = "INSERT INTO readings VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
-        self._file.execute(said, row)
-        if outcome.verdict is Verdict.KEPT and whose[0] is not None:
-            self._watch(whose[0], reading, ReadingPosition(outcome.moment_ms, *outcome.place, whose[1] or 0))
-        if whose[0] is not None:
-            self._changed[Day(whose[0], self._day(outcome.moment_ms), whose[1])] = reading.arrived_ms or 0
+        if person is not None and outcome.verdict is Verdict.KEPT:
+            self._check_rules(
+                person, reading, ReadingPosition(moment_ms, place.run, number, sensitivity or GENERAL)
+            )
 
-    def _watch(self, person: int, reading: Reading, at: ReadingPosition) -> None:
+    def _check_rules(self, person: PatientRef, reading: Reading, at: ReadingPosition) -> None:
         """Check a reading against the patient's threshold rules and create any alerts."""
-        if self._rules is None:
-            self._rules = rules_by_person(self._file)
         for plan, rule in self._rules.get(person, ()):
             if isinstance(rule, ThresholdRule) and rule.is_met(reading):
-                check_threshold(self._file, person, plan, rule, at)
+                self.flush()
+                check_threshold(self.transaction, person, plan, rule, at)
 
-    # --- cache --------------------------------------------------------------------------------------------------------
 
-    def _device(self, names: Names) -> CachedDevice:
-        known = self._devices.get(names)
-        if known is None:
-            number = recognise(self._file, names, self._typed_alone)
-            known = self._by_id.get(number) or self._read(number)
-            self._devices[names] = self._by_id[number] = known
-        return known
+def _is_erased(device: _Device, outcome: Outcome, arrived_ms: int) -> bool:
+    """Return whether a new reading seems to be an erased patient's, in which case it must not be stored."""
+    holder = device.holder(outcome.moment_ms)
+    if holder is None:
+        holder = device.holder(arrived_ms)
+    return holder == ERASED and outcome.verdict is not Verdict.REPEATED
 
-    def _typed_alone(self) -> dict[str, int]:
-        if self._typed is None:
-            found = devices_without_data(self._file)
-            self._typed = {serial: one for serial, one in found.items() if one not in self._by_id}
-        return self._typed
 
-    def _read(self, number: int) -> CachedDevice:
-        asked = "SELECT revoked_ms, moved_ms, is_noted, run, heard_ms FROM devices WHERE id = ?"
-        revoked_ms, moved_ms, is_noted, run, heard_ms = self._file.execute(asked, (number,)).fetchone()
-        known = DeviceState(bindings_of(self._file, number), revoked_ms, Clock(moved_ms, bool(is_noted)), run)
-        device = CachedDevice(self._file, number, known)
-        device.heard_ms = heard_ms or 0
-        return device
+def _run_of(row: sa.Row[Any]) -> Run:
+    return Run(row.newest, row.newest_ms, Clock(row.moved_ms, row.is_noted), row.is_proven)
 
-    def _refused(self, device: CachedDevice) -> int:
-        if device.refused is None:
-            asked = "SELECT COUNT(*) FROM readings WHERE device = ? AND code IS NOT NULL"
-            (device.refused,) = self._file.execute(asked, (device.id,)).fetchone()
-        return device.refused or 0
 
-    def _person(self, who: bytes) -> int:
-        if who not in self._people:
-            self._people[who] = person_of(self._file, who)
-        return self._people[who]
+def _is_at() -> sa.ColumnElement[bool]:
+    c = tables.READINGS.c
+    return sa.and_(*(c[name] == sa.bindparam(f"at_{name}") for name in ("device", "run", "number")))
 
-    def _day(self, moment_ms: int) -> int:
-        if self._days is None:
-            self._days = Days.of(self._file)
-        return self._days.number(moment_ms)
 
-    def _keep(self, devices: Iterable[CachedDevice]) -> None:
-        """Write the cached changes to devices, runs and days once for the whole batch."""
-        runs, heard, changed = [], [], []
-        for one in devices:
-            heard.append((one.heard_ms or None, one.id))
-            if one.is_changed:
-                clock = one.known.clock
-                changed.append((clock.moved_ms, clock.is_noted, one.known.run, one.id))
-                one.is_changed = False
-            for number, (run, is_new) in one.runs.items():
-                if is_new and run is not None:
-                    runs.append((one.id, number, run.newest, run.newest_ms, *run.clock, run.is_proven))
-                    one.runs[number] = (run, False)
-        self._file.executemany("INSERT OR REPLACE INTO runs VALUES (?, ?, ?, ?, ?, ?, ?)", runs)
-        self._file.executemany("UPDATE devices SET heard_ms = ? WHERE id = ?", heard)
-        self._file.executemany("UPDATE devices SET moved_ms = ?, is_noted = ?, run = ? WHERE id = ?", changed)
-        new = {day: arrived_ms for day, arrived_ms in self._changed.items() if day not in self._marked}
-        self._changed.clear()
-        mark_days(self._file, new, self._days or Days.of(self._file))
-        self._marked.update(new)
+@cache
+def _select_at(*, rejected: bool) -> sa.Executable:
+    c = tables.READINGS.c
+    rows = tables.READINGS.select().where(_is_at()).order_by(c.nth)
+    return rows.where(c.nth < 0).limit(REFUSED_ALIKE_MAX) if rejected else rows.where(c.nth >= 0)

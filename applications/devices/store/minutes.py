@@ -1,4 +1,4 @@
-"""Batch a gateway's log entries by minute for anchoring: functions for `Book.ask` and `Book.change`.
+"""Batch a gateway's log entries by minute for anchoring.
 
 A minute's batch is closed and anchored when the minute ends. While a batch waits for the ledger, no other is
 closed, and new entries go into the next root together. An hour offline therefore costs no more than a minute, and
@@ -7,15 +7,20 @@ every minute in which the gateway ran is covered. Minutes in which it did not ru
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consilium.applications.devices.contract import Anchor, minute_leaf
 from consilium.applications.devices.errors import NOT_KEPT
 from consilium.applications.devices.model import entries
 from consilium.applications.devices.model.entries import Shown
+from consilium.applications.devices.store.log import Content, last_batched
+from consilium.applications.devices.store.reading_rows import details_of
+from consilium.applications.devices.store.sql import sa, tables
 from consilium.ledger.api import codec, merkle
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
 
 PEAKS_BYTES_MAX: Final = merkle.MOUNTAIN_RANGE_BYTES_MAX
 
@@ -37,101 +42,140 @@ class MinuteBatch(NamedTuple):
         return Anchor(self.first, self.last, self.root, self.history)
 
 
-def begin(file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int) -> None:
+def begin(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, minute: int) -> None:
     """Record that a gateway starts in this minute, first closing a batch for entries left from its previous run."""
-    known = file.execute("SELECT last FROM gateways WHERE id = ?", (gateway,)).fetchone()
+    known = _gateway(transaction, gateway)
     if known is None:
-        said = "INSERT INTO gateways VALUES (?, ?, ?, 0, ?)"
-        file.execute(said, (gateway, minute, minute - 1, codec.encode(merkle.MountainRange())))
+        peaks = codec.encode(merkle.MountainRange())
+        transaction.insert(
+            tables.GATEWAYS,
+            {"id": gateway, "since": minute, "last": minute - 1, "batches": 0, "peaks": peaks},
+        )
         return
-    (newest,) = file.execute("SELECT MAX(minute) FROM entries WHERE number > ?", (_end(file),)).fetchone()
-    if newest is not None and known[0] < newest < minute:
-        _close_batch(file, gateway, secret, newest)
-    file.execute("UPDATE gateways SET since = MAX(?, last + 1) WHERE id = ?", (minute, gateway))
+    c, last = tables.ENTRIES.c, known.last
+    newest = transaction.execute(
+        sa.select(sa.func.max(c.minute)).where(c.number > last_batched(transaction))
+    ).scalar()
+    if newest is not None and last < newest < minute and _close_batch(transaction, gateway, secret, newest):
+        last = newest
+    _update_gateway(transaction, gateway, since=max(minute, last + 1))
 
 
-def reset_future_minutes(file: sqlite3.Connection, minute: int) -> None:
+def reset_future_minutes(transaction: DatabaseTransaction, minute: int) -> None:
     """Move unbatched entries with a future minute to `minute`.
 
     They were written while this computer's clock was ahead, and would otherwise delay all later entries.
     """
-    file.execute("UPDATE entries SET minute = ?1 WHERE number > ?2 AND minute > ?1", (minute, _end(file)))
+    c = tables.ENTRIES.c
+    transaction.execute(
+        tables.ENTRIES.update().where(c.number > last_batched(transaction), c.minute > minute),
+        {"minute": minute},
+    )
 
 
 def pending_batches(
-    file: sqlite3.Connection, gateway: bytes, secret: bytes, minute: int
+    transaction: DatabaseTransaction, gateway: bytes, secret: bytes, minute: int
 ) -> Sequence[MinuteBatch]:
     """Return the batches to anchor now: those still pending, or else a new one for all completed minutes."""
-    waiting = _waiting(file, gateway)
+    waiting = _waiting(transaction, gateway)
     if not waiting:
-        _close_batch(file, gateway, secret, minute - 1)
-        waiting = _waiting(file, gateway)
+        _close_batch(transaction, gateway, secret, minute - 1)
+        waiting = _waiting(transaction, gateway)
     return waiting
 
 
-def anchored(file: sqlite3.Connection, gateway: bytes, place: int) -> None:
+def anchored(transaction: DatabaseTransaction, gateway: bytes, place: int) -> None:
     """Record that a batch is anchored on the ledger."""
-    file.execute("UPDATE minutes SET is_anchored = 1 WHERE gateway = ? AND place = ?", (gateway, place))
+    c = tables.BATCHES.c
+    transaction.execute(
+        tables.BATCHES.update().where(c.gateway == gateway, c.place == place), {"is_anchored": True}
+    )
 
 
-def show(file: sqlite3.Connection, secret: bytes, entry: int) -> tuple[bytes, MinuteBatch, Shown]:
+def show(transaction: DatabaseTransaction, secret: bytes, entry: int) -> tuple[bytes, MinuteBatch, Shown]:
     """Return the gateway, batch and inclusion proof for a log entry.
 
     Raises:
         Refused: `devices.not_kept` if the entry is not yet anchored or its batch has been pruned.
     """
-    asked = """SELECT gateway, place, first, last, root, begin, end, history FROM minutes
-        WHERE end >= ? AND begin < ? AND is_anchored ORDER BY end LIMIT 1"""
-    found = file.execute(asked, (entry, entry)).fetchone()
-    if found is None:
+    c = tables.BATCHES.c
+    covering = tables.BATCHES.select().where(c.last_entry >= entry, c.after_entry < entry, c.is_anchored)
+    row = transaction.execute(covering.order_by(c.last_entry).limit(1)).first()
+    if row is None:
         raise NOT_KEPT("a reading is anchored one minute after it arrives")
-    gateway, sealed = found[0], MinuteBatch._make(found[1:])
-    numbered = _entries(file, sealed.begin, sealed.end)
-    if entries.root_of(entries.leaves(secret, sealed.first, sealed.last, numbered)) != sealed.root:
+    batch = _batch_of(row)
+    hashes = _hashes(transaction, batch.begin, batch.end)
+    leaves = entries.leaves(secret, batch.first, batch.last, list(hashes.values()))
+    content = _content(transaction, entry)
+    if content is None or entries.root_of(leaves) != batch.root:
         raise NOT_KEPT("other entries of its batch have already been pruned")
-    shown = entries.show(secret, sealed.first, sealed.last, numbered, entry)
-    return gateway, sealed, shown
+    path = merkle.inclusion_proof_of_hashes(leaves, list(hashes).index(entry) + 1)
+    return row.gateway, batch, Shown(*content, path)
 
 
-def history(file: sqlite3.Connection, gateway: bytes, count: int) -> list[bytes]:
+def history(transaction: DatabaseTransaction, gateway: bytes, count: int) -> list[bytes]:
     """Return the leaf hashes of a gateway's first `count` batches."""
-    asked = "SELECT first, last, root FROM minutes WHERE gateway = ? AND place < ? ORDER BY place"
-    return [minute_leaf(*row) for row in file.execute(asked, (gateway, count))]
+    c = tables.BATCHES.c
+    query = sa.select(c.first, c.last, c.root).where(c.gateway == gateway, c.place < count).order_by(c.place)
+    return [minute_leaf(row.first, row.last, row.root) for row in transaction.execute(query)]
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _waiting(file: sqlite3.Connection, gateway: bytes) -> list[MinuteBatch]:
-    asked = """SELECT place, first, last, root, begin, end, history FROM minutes
-        WHERE gateway = ? AND NOT is_anchored ORDER BY place"""
-    return [MinuteBatch._make(row) for row in file.execute(asked, (gateway,))]
+def _content(transaction: DatabaseTransaction, entry: int) -> Content | None:
+    reading = transaction.execute(tables.READINGS.select().where(tables.READINGS.c.entry == entry)).first()
+    if reading is not None:
+        return details_of(transaction, reading).content
+    other = transaction.execute(tables.CONTENTS.select().where(tables.CONTENTS.c.entry == entry)).first()
+    return None if other is None else transaction.unpack(other.content, Content)
 
 
-def _close_batch(file: sqlite3.Connection, gateway: bytes, secret: bytes, last: int) -> None:
-    """Close one batch for all remaining minutes up to and including `last`."""
-    asked = "SELECT since, last, count, peaks FROM gateways WHERE id = ?"
-    since, before, count, peaks = file.execute(asked, (gateway,)).fetchone()
-    first = max(since, before + 1)
+def _gateway(transaction: DatabaseTransaction, gateway: bytes) -> sa.Row[Any] | None:
+    return transaction.execute(tables.GATEWAYS.select().where(tables.GATEWAYS.c.id == gateway)).first()
+
+
+def _update_gateway(transaction: DatabaseTransaction, gateway: bytes, **values: object) -> None:
+    transaction.execute(tables.GATEWAYS.update().where(tables.GATEWAYS.c.id == gateway), values)
+
+
+def _batch_of(row: sa.Row[Any]) -> MinuteBatch:
+    return MinuteBatch(row.place, row.first, row.last, row.root, row.after_entry, row.last_entry, row.history)
+
+
+def _waiting(transaction: DatabaseTransaction, gateway: bytes) -> list[MinuteBatch]:
+    c = tables.BATCHES.c
+    query = tables.BATCHES.select().where(c.gateway == gateway, c.is_anchored == sa.false()).order_by(c.place)
+    return [_batch_of(row) for row in transaction.execute(query)]
+
+
+def _close_batch(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, last: int) -> bool:
+    """Close one batch for all remaining minutes up to and including `last`. Return False if none remains."""
+    known = transaction.execute(tables.GATEWAYS.select().where(tables.GATEWAYS.c.id == gateway)).one()
+    first = max(known.since, known.last + 1)
     if last < first:
-        return
-    after = _end(file)
-    asked = "SELECT COALESCE(MAX(number), ?1) FROM entries WHERE number > ?1 AND minute <= ?2"
-    (end,) = file.execute(asked, (after, last)).fetchone()
-    root = entries.root_of(entries.leaves(secret, first, last, _entries(file, after, end)))
-    grown = codec.decode(peaks, merkle.MountainRange, PEAKS_BYTES_MAX).append(minute_leaf(first, last, root))
-    row = (gateway, count, first, last, root, after, end, grown.root())
-    file.execute("INSERT INTO minutes VALUES (?, ?, ?, ?, ?, ?, ?, ?, 0)", row)
-    said = "UPDATE gateways SET last = ?, count = ?, peaks = ? WHERE id = ?"
-    file.execute(said, (last, grown.count, codec.encode(grown), gateway))
+        return False
+    after, c = last_batched(transaction), tables.ENTRIES.c
+    end = (
+        transaction.execute(
+            sa.select(sa.func.max(c.number)).where(c.number > after, c.minute <= last)
+        ).scalar()
+        or after
+    )
+    root = entries.root_of(
+        entries.leaves(secret, first, last, list(_hashes(transaction, after, end).values()))
+    )
+    peaks = codec.decode(known.peaks, merkle.MountainRange, PEAKS_BYTES_MAX)
+    grown = peaks.append(minute_leaf(first, last, root))
+    row = {"gateway": gateway, "place": known.batches, "first": first, "last": last, "root": root}
+    row |= {"after_entry": after, "last_entry": end, "history": grown.root(), "is_anchored": False}
+    transaction.insert(tables.BATCHES, row)
+    _update_gateway(transaction, gateway, last=last, batches=grown.count, peaks=codec.encode(grown))
+    return True
 
 
-def _end(file: sqlite3.Connection) -> int:
-    """Return the number of the last entry that belongs to a batch."""
-    (found,) = file.execute("SELECT COALESCE(MAX(end), 0) FROM minutes").fetchone()
-    return int(found)
-
-
-def _entries(file: sqlite3.Connection, after: int, end: int) -> list[tuple[int, bytes]]:
-    asked = "SELECT number, raw FROM entries WHERE number > ? AND number <= ? ORDER BY number"
-    return file.execute(asked, (after, end)).fetchall()
+def _hashes(transaction: DatabaseTransaction, after: int, end: int) -> dict[int, bytes]:
+    """Return the leaf hashes of the entries after `after` up to `end`, by number."""
+    c = tables.ENTRIES.c
+    query = sa.select(c.number, c.leaf).where(c.number > after, c.number <= end).order_by(c.number)
+    return {row.number: row.leaf for row in transaction.execute(query)}

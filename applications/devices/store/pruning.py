@@ -1,4 +1,4 @@
-"""Delete expired data from the local database, a small part each minute so that senders are not delayed.
+"""Delete expired data, a small part each minute so that other writers are not delayed.
 
 The readings remain in the charts. A pruned entry can no longer be proved, and neither can the others in its batch.
 A reading that arrives after its day was pruned gets a separate record in the chart.
@@ -6,30 +6,42 @@ A reading that arrives after its day was pruned gets a separate record in the ch
 
 from __future__ import annotations
 
-import sqlite3
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.model.timestamps import DAY_MS
 from consilium.applications.devices.store.days import Days
+from consilium.applications.devices.store.sql import sa, tables
 from consilium.formats import day_of
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
 
 KEPT_MS: Final = 400 * DAY_MS
 KEPT_MS_MIN: Final = 35 * DAY_MS
-DEVICES_AT_ONCE: Final = 1_000
-ENTRIES_AT_ONCE: Final = 50_000
+ROWS_AT_ONCE: Final = 50_000
 
 
-def prune(file: sqlite3.Connection, now_ms: int, kept_ms: int, turn: int) -> None:
-    """Delete the next part of the data that is older than `kept_ms`. `turn` counts the calls."""
+def prune(transaction: DatabaseTransaction, now_ms: int, kept_ms: int) -> None:
+    """Delete the next part of the data that is older than `kept_ms`."""
     before_ms = now_ms - kept_ms
-    (last,) = file.execute("SELECT COALESCE(MAX(id), 0) FROM devices").fetchone()
-    first = turn * DEVICES_AT_ONCE % (last + 1)
-    said = "DELETE FROM readings WHERE device >= ? AND device < ? AND moment_ms < ?"
-    file.execute(said, (first, first + DEVICES_AT_ONCE, before_ms))
-    (oldest,) = file.execute("SELECT COALESCE(MIN(number), 0) FROM entries").fetchone()
-    said = """DELETE FROM entries WHERE number < ? AND minute < ?
-        AND number <= (SELECT COALESCE(MAX(end), 0) FROM minutes WHERE is_anchored)"""
-    file.execute(said, (oldest + ENTRIES_AT_ONCE, before_ms // MINUTE_MS))
-    day = day_of(before_ms, Days.of(file).zone).toordinal()
-    file.execute("DELETE FROM days WHERE day < ? AND due_ms IS NULL AND going IS NULL", (day,))
+    readings, entries, batches, days = tables.READINGS, tables.ENTRIES, tables.BATCHES.c, tables.DAYS
+    expired = sa.select(readings.c.entry).where(readings.c.moment_ms < before_ms).limit(ROWS_AT_ONCE)
+    transaction.execute(readings.delete().where(readings.c.entry.in_(expired)))
+
+    anchored = sa.select(batches.last_entry).where(batches.is_anchored).order_by(batches.last_entry.desc())
+    last = transaction.execute(anchored.limit(1)).scalar() or 0
+    oldest = transaction.execute(entries.select().order_by(entries.c.number).limit(1)).first()
+    if oldest is not None and oldest.minute < before_ms // MINUTE_MS:
+        is_expired = sa.and_(
+            entries.c.number <= min(last, oldest.number + ROWS_AT_ONCE),
+            entries.c.minute < before_ms // MINUTE_MS,
+        )
+        numbers = sa.select(entries.c.number).where(is_expired)
+        transaction.execute(tables.CONTENTS.delete().where(tables.CONTENTS.c.entry.in_(numbers)))
+        transaction.execute(entries.delete().where(is_expired))
+
+    day = day_of(before_ms, Days.of(transaction).zone).toordinal()
+    transaction.execute(
+        days.delete().where(days.c.day < day, days.c.due_ms.is_(None), days.c.going.is_(None))
+    )

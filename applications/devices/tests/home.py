@@ -12,7 +12,7 @@ from typing import Any
 from consilium.applications.devices.model.acceptance import Binding, Outcome
 from consilium.applications.devices.model.measurements import GLUCOSE, MeasurementType
 from consilium.applications.devices.model.readings import ClockNote, Reading, Value
-from consilium.applications.devices.store import assignments
+from consilium.applications.devices.store import assignments, device_names
 from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.config.simulated_clock import reach
@@ -57,12 +57,12 @@ async def bind(
     """Somebody has a device."""
 
     def write(file: Any) -> None:
-        number = assignments.device_of(file, (device,)) or assignments.new_device(file, (device,))
+        number = device_names.device_of(file, (device,)) or device_names.new_device(file, (device,))
         assignments.bind(
             file, number, Binding(person, since_ms, **more), since_ms if now_ms is None else now_ms
         )
 
-    await book.change(write, of_devices=True)
+    await book.change(write)
 
 
 @dataclass
@@ -91,9 +91,10 @@ class Home:
 
 
 @asynccontextmanager
-async def home(folder: Path) -> AsyncIterator[Home]:
-    """See `Home`."""
-    async with network() as care, DeviceDatabase(folder / "devices.sqlite") as book:
+async def home(source: Any) -> AsyncIterator[Home]:
+    """See `Home`. `source` is an open database, or a folder for a new one."""
+    source = source / "devices.sqlite" if isinstance(source, Path) else source
+    async with network() as care, DeviceDatabase(source) as book:
         owner = await book.owner(care.north.identity)
         await bind(book, care.petra.identity, now_ms=care.north.clock_ms)
         gateway = Gateway(care.north, book, owner, care.north)

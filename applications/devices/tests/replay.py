@@ -24,7 +24,7 @@ from consilium.applications.devices.formats.hub_messages import read_line
 from consilium.applications.devices.model.acceptance import Binding, Verdict
 from consilium.applications.devices.model.alert_rules import Rule, ThresholdRule, read_rules
 from consilium.applications.devices.model.timestamps import moment, written
-from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store import alerts, assignments, device_names
 from consilium.applications.devices.store.alerts import Plan
 from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.store.days import StoredReading, gaps, readings
@@ -181,7 +181,7 @@ class Replay(Adapter):
             kept[name] = sum(one.counts for one in own)
             everybody += own
         for gap in await story.book.ask(partial(gaps, kept=everybody)):  # also where a device was handed on
-            device = (await story.book.ask(partial(assignments.names_of, device=gap.device)))[0]
+            device = (await story.book.ask(partial(device_names.names_of, device=gap.device)))[0]
             first, _, count = missing.get(f"{device}, run {gap.run}", [gap.first, 0, 0])
             missing[f"{device}, run {gap.run}"] = [first, gap.last, count + gap.missing]
         return {
@@ -242,7 +242,7 @@ class Replay(Adapter):
             for name, since in said.get("revoked", {}).items():
                 assignments.revoke(file, _device(file, name), moment(since), moment(since))
 
-        await story.book.change(write, of_devices=True)
+        await story.book.change(write)
 
     async def _plan(self, story: Story, rule: Mapping[str, Any]) -> None:
         """The file's rule, as an institution commits to it, and its patient with every device that sends."""
@@ -257,7 +257,7 @@ class Replay(Adapter):
             alerts.keep_plan(file, plan)
             alerts.watch(file, who, PLAN, 0)
 
-        await story.book.change(write, of_devices=True)
+        await story.book.change(write)
 
     async def _person(self, name: str) -> Session:
         """Somebody who works for the first institution. Cases at the same time may have the same people."""
@@ -280,7 +280,7 @@ class Replay(Adapter):
 
 
 def _readings_of(file: Any, who: bytes) -> list[StoredReading]:
-    return readings(file, assignments.known_person(file, who), 0, codec.UINT_MAX)
+    return readings(file, assignments.person_of(file, who), 0, codec.UINT_MAX)
 
 
 def _looks_of(file: Any, who: bytes) -> list[alerts.StoredAlert]:
@@ -289,8 +289,8 @@ def _looks_of(file: Any, who: bytes) -> list[alerts.StoredAlert]:
 
 def _device(file: Any, name: str) -> int:
     try:
-        return assignments.require_device(file, name)
+        return device_names.require_device(file, name)
     except Refused as refusal:
         if refusal.code != UNKNOWN_DEVICE.code:
             raise
-        return assignments.new_device(file, (name,))
+        return device_names.new_device(file, (name,))

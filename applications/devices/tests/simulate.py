@@ -23,7 +23,7 @@ from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.model.acceptance import Binding, Outcome
 from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading, Value
-from consilium.applications.devices.store import assignments
+from consilium.applications.devices.store import assignments, device_names
 from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.store.days import gaps, readings
 from consilium.applications.devices.workflows.hub import Gateway
@@ -37,6 +37,7 @@ FAULTY: Final = 0.2
 """The share of devices with which something is wrong."""
 TWO_HOURS_MS: Final = 2 * 60 * MINUTE_MS
 BATCH: Final = 10_000
+BOUND_AT_ONCE: Final = 500
 BOUND_A_MINUTE: Final = 10_000
 """So many devices a busy computer binds in a minute."""
 SILENT_MINUTES: Final = 3
@@ -204,7 +205,10 @@ async def simulate(
     devices = [Simulated(one, fault_of(seed, one), began_ms, slots) for one in range(size.devices)]
     async with DeviceDatabase(folder / DATABASE_FILE) as book:
         owner = await book.owner(session.identity)
-        await book.change(partial(_prepare, devices=devices, now_ms=began_ms), of_devices=True)
+        for start in range(0, len(devices), BOUND_AT_ONCE):
+            await book.change(
+                partial(_prepare, devices=devices[start : start + BOUND_AT_ONCE], now_ms=began_ms)
+            )
         progress(f"{size.devices} devices are bound")
         gateway = Gateway(session, book, owner)
         await gateway.begin()
@@ -237,7 +241,8 @@ async def simulate(
             roots += (await gateway.tick()).anchored
             anchoring_s += time.perf_counter() - begun_s
             progress(f"minute {minute + 1}: {len(sent)} messages, {len(wrong)} wrong")
-        wrong += await book.ask(partial(_unseen, devices=devices))
+        for start in range(0, len(devices), BOUND_AT_ONCE):
+            wrong += await book.ask(partial(_unseen, devices=devices[start : start + BOUND_AT_ONCE]))
         before = await client.anchored(session, session.identity)
         await pass_time(SILENT_MINUTES * MINUTE_MS)
         again = Gateway(session, book, owner)
@@ -260,7 +265,7 @@ async def simulate(
         roots,
         taking_s,
         anchoring_s,
-        (folder / DATABASE_FILE).stat().st_size,
+        sum(path.stat().st_size for path in book.database.folder.glob("*.sqlite")),
     )
 
 
@@ -269,7 +274,7 @@ async def simulate(
 
 def _prepare(file: Any, devices: Sequence[Simulated], now_ms: int) -> None:
     for one in devices:
-        number = assignments.new_device(file, one.names)
+        number = device_names.new_device(file, one.names)
         for binding in one.bindings():
             assignments.bind(file, number, binding, now_ms)
         if one.fault is Fault.STOLEN:
@@ -301,7 +306,7 @@ def _unseen(file: Any, devices: Sequence[Simulated]) -> list[str]:
     for one in devices:
         if one.fault not in (Fault.LOST, Fault.SWAPPED):
             continue
-        own = readings(file, assignments.known_person(file, person_of(one.device, 1)), 0, codec.UINT_MAX)
+        own = readings(file, assignments.person_of(file, person_of(one.device, 1)), 0, codec.UINT_MAX)
         shown = {number for gap in gaps(file, own) for number in range(gap.first, gap.last + 1)}
         if shown != one.missing():
             wrong.append(

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Any
 
 import pytest
+import sqlalchemy as sa
 
 from consilium.applications.devices.model.acceptance import Binding, device_run_number
-from consilium.applications.devices.store import assignments, minutes
+from consilium.applications.devices.store import assignments, device_names, minutes, schema
 from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.store.days import Days, ReadingFlag, StoredReading, gaps, readings
 from consilium.applications.devices.store.pruning import prune
@@ -22,8 +22,8 @@ NOON_MS = 20_000 * DAY_MS + 12 * HOUR_MS
 
 
 @pytest.fixture
-async def book(tmp_path: Path) -> AsyncIterator[DeviceDatabase]:
-    async with DeviceDatabase(tmp_path / "book") as opened:
+async def book(database) -> AsyncIterator[DeviceDatabase]:
+    async with DeviceDatabase(database) as opened:
         await opened.owner(NORTH)
         yield opened
 
@@ -60,7 +60,7 @@ async def test_who_is_told_late_gets_what_had_come(book: DeviceDatabase) -> None
     await book.take([reading(one, NOON_MS + one * HOUR_MS) for one in range(4)], NOON_MS + 4 * HOUR_MS)
     assert await kept_of(book) == []
     await bind(book, PETRA, NOON_MS + HOUR_MS)
-    device = await book.ask(lambda file: assignments.require_device(file, "D1"))
+    device = await book.ask(lambda file: device_names.require_device(file, "D1"))
     assert await book.take_up(device) == 3
     assert [one.number for one in await kept_of(book)] == [1, 2, 3]
     assert await book.take_up(device) == 0
@@ -82,7 +82,7 @@ async def test_each_that_was_refused_is_taken_up(book: DeviceDatabase) -> None:
 async def test_what_is_refused_takes_no_kept_reading_s_place(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     await book.take([reading(1, NOON_MS)], NOON_MS)
-    await book.change(lambda file: assignments.revoke(file, 1, NOON_MS + 1, NOON_MS + 1), of_devices=True)
+    await book.change(lambda file: assignments.revoke(file, 1, NOON_MS + 1, NOON_MS + 1))
     later = [reading(1, NOON_MS, value, arrived_ms=None) for value in (100, 101)]
     outcomes = await book.take(later, NOON_MS + HOUR_MS)
     assert [one.verdict for one in outcomes if one] == ["repeated", "refused"]
@@ -112,7 +112,7 @@ async def test_who_hands_a_device_on_and_says_so_late_gives_each_their_own(book:
         at_ms = NOON_MS + arrived * MINUTE_MS
         await book.take([reading(number, NOON_MS + taken * MINUTE_MS, arrived_ms=None)], at_ms)
     evening = NOON_MS + 6 * HOUR_MS
-    await book.change(lambda file: assignments.release(file, 1, NOON_MS, evening), of_devices=True)
+    await book.change(lambda file: assignments.release(file, 1, NOON_MS, evening))
     assert [one.number for one in await kept_of(book)] == [1, 2, 3]
     await bind(book, PAUL, NOON_MS, now_ms=evening)
     assert await book.take_up(1) == 2
@@ -130,13 +130,15 @@ async def test_an_emptied_memory_counts_as_it_did_before(book: DeviceDatabase) -
     )
     assert (device_run_number(gap.run), gap.first, gap.last) == (1, 2, 2)
     newest = await book.ask(lambda file: assignments.entry_of(file, "D1", 1, 1))
-    assert newest > await book.ask(lambda file: file.execute("SELECT MIN(entry) FROM readings").fetchone()[0])
+    assert newest > await book.ask(
+        lambda file: file.execute(sa.select(sa.func.min(schema.READINGS.c.entry))).scalar()
+    )
     assert [one.number for one in await kept_of(book)] == [1]
 
 
 async def test_another_program_binds_while_readings_come(book: DeviceDatabase) -> None:
     await book.take([reading(1, NOON_MS)], NOON_MS)
-    async with DeviceDatabase(book.path) as other:
+    async with DeviceDatabase(book.source) as other:
         await bind(other, PETRA)
     (outcome,) = await book.take([reading(2, NOON_MS + MINUTE_MS)], NOON_MS + MINUTE_MS)
     assert outcome is not None
@@ -148,7 +150,7 @@ async def test_nobody_has_a_device_that_somebody_has(book: DeviceDatabase) -> No
     with pytest.raises(Refused, match="bound_already"):
         await bind(book, PAUL, NOON_MS + HOUR_MS)
     await bind(book, PAUL, NOON_MS - HOUR_MS, until_ms=NOON_MS)
-    await book.change(lambda file: assignments.release(file, 1, NOON_MS + HOUR_MS, NOON_MS), of_devices=True)
+    await book.change(lambda file: assignments.release(file, 1, NOON_MS + HOUR_MS, NOON_MS))
     await bind(book, PAUL, NOON_MS + HOUR_MS)
     with pytest.raises(Refused, match="not_bound"):
         await book.change(lambda file: assignments.release(file, 1, NOON_MS, NOON_MS))
@@ -202,7 +204,7 @@ async def test_who_was_named_by_mistake_never_had_it(book: DeviceDatabase) -> No
     await bind(book, PAUL, bound_ms)
     await book.take([reading(one, bound_ms + one * MINUTE_MS) for one in range(3)], NOON_MS + HOUR_MS)
     assert len(await kept_of(book, PAUL)) == 3
-    await book.change(lambda file: assignments.release(file, 1, NOON_MS, NOON_MS + HOUR_MS), of_devices=True)
+    await book.change(lambda file: assignments.release(file, 1, NOON_MS, NOON_MS + HOUR_MS))
     await bind(book, PETRA, bound_ms, now_ms=NOON_MS + HOUR_MS)
     assert await book.take_up(1) == 3
     assert (len(await kept_of(book, PAUL)), len(await kept_of(book))) == (0, 3)
@@ -210,7 +212,7 @@ async def test_who_was_named_by_mistake_never_had_it(book: DeviceDatabase) -> No
 
 async def test_a_stolen_device_that_was_found_is_bound_anew(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
-    await book.change(lambda file: assignments.revoke(file, 1, NOON_MS, NOON_MS), of_devices=True)
+    await book.change(lambda file: assignments.revoke(file, 1, NOON_MS, NOON_MS))
     (refused,) = await book.take([reading(1, NOON_MS)], NOON_MS)
     await bind(book, PAUL, NOON_MS + HOUR_MS, is_cleared=True)
     (kept,) = await book.take([reading(1, NOON_MS + 2 * HOUR_MS)], NOON_MS + 2 * HOUR_MS)
@@ -222,13 +224,13 @@ async def test_a_device_is_meant_by_what_is_printed_on_it(book: DeviceDatabase) 
     await bind(book, PETRA, device="urn:serial|SN-4711")
     await bind(book, PAUL, device="urn:serial|84711")
     for text in ("4711", "sn 4711", "SN4711", "urn:serial|SN-4711"):
-        assert await book.ask(lambda file, text=text: assignments.require_device(file, text)) == 1
+        assert await book.ask(lambda file, text=text: device_names.require_device(file, text)) == 1
     for text in ("11", "%", ""):
         with pytest.raises(Refused, match="unknown_device"):
-            await book.ask(lambda file, text=text: assignments.require_device(file, text))
+            await book.ask(lambda file, text=text: device_names.require_device(file, text))
     await bind(book, PAUL, device="urn:other|sn4711")
     with pytest.raises(Refused, match="several"):
-        await book.ask(lambda file: assignments.require_device(file, "sn 4711"))
+        await book.ask(lambda file: device_names.require_device(file, "sn 4711"))
 
 
 async def test_a_device_is_recognised_however_its_serial_number_was_typed(book: DeviceDatabase) -> None:
@@ -300,23 +302,20 @@ async def test_what_is_old_is_dropped_and_the_rest_stays(book: DeviceDatabase) -
     for is_anchored, left in ((False, 3), (True, 1)):
         if is_anchored:
             await book.change(lambda file: minutes.anchored(file, NORTH, sealed.place))
-        await book.change(lambda file: prune(file, now_ms, 35 * DAY_MS, 0))
-        assert await book.ask(lambda file: file.execute("SELECT COUNT(*) FROM entries").fetchone()) == (left,)
+        await book.change(lambda file: prune(file, now_ms, 35 * DAY_MS))
+        assert len(await book.ask(lambda file: file.execute(schema.ENTRIES.select()).all())) == left
         assert [one.number for one in await kept_of(book)] == [50]
 
 
-async def test_a_commit_that_fails_leaves_the_book_usable(book: DeviceDatabase) -> None:
-    """As on a full disk: here a constraint is found broken at the end."""
+async def test_a_failed_batch_stores_nothing_and_can_be_retried(book: DeviceDatabase, monkeypatch) -> None:
+    def full(*_: Any) -> None:
+        raise Refused("database.full")
 
-    def half(file: Any) -> None:
-        file.execute("CREATE TABLE one (id INTEGER PRIMARY KEY)")
-        file.execute("CREATE TABLE two (one REFERENCES one (id) DEFERRABLE INITIALLY DEFERRED)")
-        file.execute("INSERT INTO two VALUES (1)")
-
-    await book.ask(lambda file: file.execute("PRAGMA foreign_keys = ON").fetchone())
-    with pytest.raises(Refused, match="book_unusable"):
-        await book.change(half)
     await bind(book, PETRA)
+    with monkeypatch.context() as patch:
+        patch.setattr("consilium.applications.devices.store.ingestion.mark_days", full)
+        with pytest.raises(Refused, match=r"database\.full"):
+            await book.take([reading(1, NOON_MS)], NOON_MS)
     (outcome,) = await book.take([reading(1, NOON_MS)], NOON_MS)
     assert outcome is not None
     assert outcome.verdict == "kept"
@@ -324,12 +323,12 @@ async def test_a_commit_that_fails_leaves_the_book_usable(book: DeviceDatabase) 
 
 async def test_what_refuses_leaves_nothing_behind(book: DeviceDatabase) -> None:
     def half(file: Any) -> None:
-        assignments.bind(file, assignments.new_device(file, ("D2",)), Binding(PETRA, 0), 0)
+        assignments.bind(file, device_names.new_device(file, ("D2",)), Binding(PETRA, 0), 0)
         raise Refused("devices.bad_line")
 
     with pytest.raises(Refused):
-        await book.change(half, of_devices=True)
-    assert await book.ask(lambda file: assignments.device_of(file, ("D2",))) is None
+        await book.change(half)
+    assert await book.ask(lambda file: device_names.device_of(file, ("D2",))) is None
 
 
 @pytest.mark.parametrize(("zone", "hours"), [("Europe/Berlin", 23), ("Europe/Berlin", 25), ("UTC", 24)])

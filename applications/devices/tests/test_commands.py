@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
-import sqlite3
-from contextlib import closing
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -16,9 +15,11 @@ from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.devices.cli.commands import app
 from consilium.applications.devices.cli.context import device_name
 from consilium.applications.devices.model.measurements import OXYGEN
+from consilium.applications.devices.store import schema
 from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.tests.home import MINUTE_MS, bind, reading
 from consilium.applications.devices.workflows.hub import Gateway
+from consilium.database import open_at
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import START_MS, wallet_of
 from consilium.testkit.memory.commands import MemoryNode
@@ -41,7 +42,7 @@ def here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 def begin_anew() -> None:
     for old in Path().glob(f"{DATABASE_FILE}*"):
-        old.unlink()
+        shutil.rmtree(old)
 
 
 async def sent(care: MemoryNetwork) -> None:
@@ -84,8 +85,9 @@ def test_readings_are_told_with_what_is_wrong() -> None:
 def test_who_only_asks_writes_nothing() -> None:
     """Else a look at readings would wait for the gateway, and the gateway for it."""
     assert run("readings", "--patient", NORTH)["readings"] == []
-    with closing(sqlite3.connect(DATABASE_FILE)) as file:
-        assert file.execute("SELECT who FROM people").fetchall() == [(bytes.fromhex(PETRA),)]
+    with open_at(Path(DATABASE_FILE), schema.SCHEMA) as database, database.read() as transaction:
+        rows = transaction.execute(schema.PATIENTS.select())
+        assert [transaction.decrypt(row.identity) for row in rows] == [bytes.fromhex(PETRA)]
 
 
 def test_a_device_is_given_and_taken_back() -> None:

@@ -13,7 +13,7 @@ import pytest
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.model.measurements import OXYGEN, TEMPERATURE
-from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store import alerts, assignments, schema
 from consilium.applications.devices.store.alerts import Plan
 from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.store.days import Day
@@ -31,8 +31,8 @@ from consilium.testkit.contracts import some
 from consilium.testkit.memory.network import code_of, staff
 
 
-async def test_each_minute_is_anchored_once(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_each_minute_is_anchored_once(database) -> None:
+    async with home(database) as at:
         care, who = at.care, at.care.north.identity
         first = at.gateway.minute
         await at.measure(1)
@@ -47,8 +47,8 @@ async def test_each_minute_is_anchored_once(tmp_path: Path) -> None:
         assert (known.since, known.last, known.missing, known.count) == (first, at.gateway.minute - 1, 0, 2)
 
 
-async def test_minutes_in_which_the_gateway_did_not_run_show(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_minutes_in_which_the_gateway_did_not_run_show(database) -> None:
+    async with home(database) as at:
         care = at.care
         await at.measure(1)
         await at.pass_time(10 * MINUTE_MS)  # killed, and started again
@@ -62,10 +62,10 @@ async def test_minutes_in_which_the_gateway_did_not_run_show(tmp_path: Path) -> 
         assert known.missing == 9
 
 
-async def test_no_answer_is_no_minute_lost(tmp_path: Path) -> None:
+async def test_no_answer_is_no_minute_lost(database) -> None:
     """The network takes a minute, and its answer never comes: the gateway says it again, with what came meanwhile
     behind it."""
-    async with home(tmp_path) as at:
+    async with home(database) as at:
         care, who = at.care, at.care.north.identity
         await at.measure(1)
         await at.pass_time(MINUTE_MS)
@@ -84,7 +84,9 @@ async def test_no_answer_is_no_minute_lost(tmp_path: Path) -> None:
         assert known is not None
         assert known.last == again.minute - 1
         entries = await at.book.ask(
-            lambda file: file.execute("SELECT begin, end FROM minutes ORDER BY place").fetchall()
+            lambda file: [
+                (row.after_entry, row.last_entry) for rows in file.pages(schema.BATCHES) for row in rows
+            ]
         )
         assert [begin for begin, _ in entries[1:]] == [end for _, end in entries[:-1]]
         assert entries[-1][1] == 3  # who has the device, and both readings
@@ -94,13 +96,11 @@ async def plan_for(at: Home, *responders: bytes, rules: str) -> None:
     await client.plan(at.care.north, some("plan"), contract.rules_digest(bytes(16), rules), responders, 15)
     plan = Plan("lungs", some("plan"), bytes(16), rules, responders, 15)
     await at.book.change(lambda file: alerts.keep_plan(file, plan))
-    await at.book.change(
-        lambda file: alerts.watch(file, at.care.petra.identity, "lungs", at.now_ms), of_devices=True
-    )
+    await at.book.change(lambda file: alerts.watch(file, at.care.petra.identity, "lungs", at.now_ms))
 
 
-async def test_three_low_readings_are_looked_at_once(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_three_low_readings_are_looked_at_once(database) -> None:
+    async with home(database) as at:
         care = at.care
         nurse = await staff(care.north, "nurse")
         await plan_for(at, nurse.identity, rules="oxygen saturation below 90 % in three readings in a row")
@@ -127,8 +127,8 @@ async def test_three_low_readings_are_looked_at_once(tmp_path: Path) -> None:
         assert (await at.gateway.tick()).flagged == 1
 
 
-async def test_a_day_is_one_record_and_what_comes_late_another_version(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_a_day_is_one_record_and_what_comes_late_another_version(database) -> None:
+    async with home(database) as at:
         care = at.care
         midnight_ms = at.now_ms // DAY_MS * DAY_MS + DAY_MS
         await at.pass_time(midnight_ms - at.now_ms + 8 * HOUR_MS)
@@ -162,8 +162,8 @@ async def test_a_day_is_one_record_and_what_comes_late_another_version(tmp_path:
         assert b"Late by more than an hour: 1 reading" in found[second.record]
 
 
-async def test_who_looked_goes_into_the_chart_of_that_day_and_class(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_who_looked_goes_into_the_chart_of_that_day_and_class(database) -> None:
+    async with home(database) as at:
         nurse = await staff(at.care.north, "nurse")
         await plan_for(at, nurse.identity, rules="body temperature above 38 Cel")
         await bind(at.book, at.care.petra.identity, device="serial|D2", sensitivity=REPRODUCTIVE)
@@ -181,16 +181,14 @@ async def test_who_looked_goes_into_the_chart_of_that_day_and_class(tmp_path: Pa
         (again,) = (await at.gateway.tick()).recorded
         assert again.version == 2
         days = await at.book.ask(
-            lambda file: file.execute(
-                "SELECT person, day, sensitivity FROM days ORDER BY sensitivity"
-            ).fetchall()
+            lambda file: sorted(recording._day_of(file, row) for row in file.execute(schema.DAYS.select()))
         )
         told = [await at.book.ask(lambda file, day=day: content_of(file, Day(*day)).looks) for day in days]
         assert [len(one) for one in told] == [0, 1]
 
 
-async def test_a_patient_who_stays_silent_is_asked_for_again(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_a_patient_who_stays_silent_is_asked_for_again(database) -> None:
+    async with home(database) as at:
         north = at.care.north
         await plan_for(at, north.identity, rules="no reading for 24 hours")
         for _ in range(2):
@@ -204,10 +202,10 @@ async def test_a_patient_who_stays_silent_is_asked_for_again(tmp_path: Path) -> 
             assert await sync_alerts(north, at.book) == []
 
 
-async def test_who_has_just_got_a_device_is_not_silent(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_who_has_just_got_a_device_is_not_silent(database) -> None:
+    async with home(database) as at:
         north = at.care.north
-        await at.book.change(lambda file: assignments.release(file, 1, at.now_ms, at.now_ms), of_devices=True)
+        await at.book.change(lambda file: assignments.release(file, 1, at.now_ms, at.now_ms))
         await plan_for(at, north.identity, rules="no reading for 24 hours")
         await at.pass_time(2 * DAY_MS)
         await bind(at.book, at.care.petra.identity, at.now_ms)
@@ -216,14 +214,14 @@ async def test_who_has_just_got_a_device_is_not_silent(tmp_path: Path) -> None:
         assert await at.gateway.flag() == 1
 
 
-async def test_a_chart_is_corrected_where_a_device_was_another_s(tmp_path: Path) -> None:
+async def test_a_chart_is_corrected_where_a_device_was_another_s(database) -> None:
     """The nurse says two days later that Petra had given it back before."""
-    async with home(tmp_path) as at:
+    async with home(database) as at:
         since_ms = at.now_ms
         await at.measure(1, 55)
         await at.pass_time(2 * DAY_MS)
         (first,) = (await at.gateway.tick()).recorded
-        await at.book.change(lambda file: assignments.release(file, 1, since_ms, at.now_ms), of_devices=True)
+        await at.book.change(lambda file: assignments.release(file, 1, since_ms, at.now_ms))
         await at.pass_time(DAY_MS)
         (second,) = (await at.gateway.tick()).recorded
         assert (first.patient, first.day, 2) == (second.patient, second.day, second.version)
@@ -233,7 +231,7 @@ async def test_a_chart_is_corrected_where_a_device_was_another_s(tmp_path: Path)
         assert b"Observation" not in payload
 
 
-async def test_two_programs_record_a_day_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_two_programs_record_a_day_once(database, monkeypatch: pytest.MonkeyPatch) -> None:
     """Somebody anchors by hand while the gateway records: the second waits, and finds nothing left to do."""
     real, is_recording, goes_on = recording.import_records, asyncio.Event(), asyncio.Event()
 
@@ -243,7 +241,7 @@ async def test_two_programs_record_a_day_once(tmp_path: Path, monkeypatch: pytes
         return await real(*arguments, **options)
 
     monkeypatch.setattr(recording, "import_records", slow)
-    async with home(tmp_path) as at, DeviceDatabase(at.book.path) as book:
+    async with home(database) as at, DeviceDatabase(at.book.source) as book:
         await at.measure(1)
         await at.pass_time(2 * DAY_MS)
         first = asyncio.create_task(at.gateway.tick())
@@ -275,20 +273,20 @@ async def test_a_day_that_fails_waits_for_its_siblings() -> None:
     assert ended == [0, 1, 2, 1, 2, 3]
 
 
-async def test_a_plan_that_ends_takes_along_what_nobody_was_asked_yet(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_a_plan_that_ends_takes_along_what_nobody_was_asked_yet(database) -> None:
+    async with home(database) as at:
         north = at.care.north
         await plan_for(at, north.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
         await client.plan(north, some("plan"), bytes(32), (), 1)
         assert (await at.gateway.tick()).flagged == 0  # the program was killed before the book heard of it
-        await at.book.change(lambda file: alerts.drop_plan(file, "lungs"), of_devices=True)
+        await at.book.change(lambda file: alerts.drop_plan(file, "lungs"))
         assert not await at.gateway.has_news()
         assert (await at.gateway.tick()).flagged == 0
 
 
-async def test_who_takes_a_look_s_id_keeps_nobody_from_being_asked(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_who_takes_a_look_s_id_keeps_nobody_from_being_asked(database) -> None:
+    async with home(database) as at:
         north, south = at.care.north, at.care.south
         await plan_for(at, north.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
@@ -302,8 +300,8 @@ async def test_who_takes_a_look_s_id_keeps_nobody_from_being_asked(tmp_path: Pat
         assert (look.state, known.institution) == ("flagged", north.identity)
 
 
-async def test_a_clock_that_is_ahead_for_a_moment_stops_nothing(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_a_clock_that_is_ahead_for_a_moment_stops_nothing(database) -> None:
+    async with home(database) as at:
         right, ahead = (
             at.care.north,
             Session(
@@ -324,20 +322,22 @@ async def test_a_clock_that_is_ahead_for_a_moment_stops_nothing(tmp_path: Path) 
             await at.pass_time(2 * MINUTE_MS)
             assert (await gateway.tick()).anchored == 1
         (end,) = await at.book.ask(
-            lambda file: file.execute("SELECT MAX(end) FROM minutes WHERE is_anchored").fetchone()
+            lambda file: max(
+                (row.last_entry,) for row in file.execute(schema.BATCHES.select()) if row.is_anchored
+            )
         )
         assert end == 3  # who has the device, and both readings
 
 
-async def test_a_nurse_s_wallet_is_no_gateway(tmp_path: Path) -> None:
-    async with home(tmp_path) as at:
+async def test_a_nurse_s_wallet_is_no_gateway(database) -> None:
+    async with home(database) as at:
         nurse = at.care.session(await staff(at.care.north, "nurse"))
         assert await code_of(Gateway(nurse, at.book, at.owner).begin()) == "devices.not_a_gateway"
 
 
-async def test_closing_a_look_corrects_the_chart_at_night(tmp_path: Path) -> None:
+async def test_closing_a_look_corrects_the_chart_at_night(database) -> None:
     """Soon afterwards it would say on the chain whom the look was about."""
-    async with home(tmp_path) as at:
+    async with home(database) as at:
         north = at.care.north
         await plan_for(at, north.identity, rules="blood glucose below 54")
         await at.measure(1, 50)

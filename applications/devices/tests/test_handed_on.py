@@ -27,7 +27,7 @@ async def hand_on(book: DeviceDatabase, now_ms: int, *, is_cleared: bool) -> Non
         assignments.release(file, 1, HANDED_MS, now_ms)
         assignments.bind(file, 1, Binding(PAUL, HANDED_MS, is_cleared=is_cleared), now_ms)
 
-    await book.change(write, of_devices=True)
+    await book.change(write)
     await book.take_up(1)
 
 

@@ -77,8 +77,8 @@ async def test_no_patient_and_no_device_reaches_the_chain(tmp_path: Path) -> Non
 
 
 def test_a_root_is_not_guessed_from_what_came() -> None:
-    """Whoever knows device, time and value, and tries all values, finds nothing without the book's secret."""
+    """Whoever knows device, time and value, and tries all values, finds nothing without the entry's salt."""
     secret, guessed = some("secret", 32), some("guessed", 32)
     came = codec.encode(Came(reading(1, NOW_MS, 97)))
-    root = entries.root_of(entries.leaves(secret, 1, 1, [(1, came)]))
-    assert root != entries.root_of(entries.leaves(guessed, 1, 1, [(1, came)]))
+    root = entries.root_of(entries.leaves(secret, 1, 1, [entries.leaf_of(came, secret[:16])]))
+    assert root != entries.root_of(entries.leaves(secret, 1, 1, [entries.leaf_of(came, guessed[:16])]))

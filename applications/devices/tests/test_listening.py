@@ -99,7 +99,9 @@ async def test_a_clock_that_began_anew_keeps_no_reading_back(tmp_path: Path) -> 
         sent = [taken(1), clocks[0], taken(2), clocks[1], taken(3)]
         answers = await take_lines(at.gateway, sent, UTC, Tally())
         assert [next(iter(one)) for one in answers] == ["kept", "clocks", "kept", "clocks", "kept"]
-        kept = await at.book.ask(lambda file: readings(file, 1, 0, 2**62))
+        kept = await at.book.ask(
+            lambda file: readings(file, file.database.patient_ref(at.care.petra.identity), 0, 2**62)
+        )
     assert {one.number: (now_ms - one.moment_ms) // 60_000 for one in kept} == {1: 0, 2: 3, 3: 0}
     assert [one.number for one in kept if ReadingFlag.UNTIMED in one.marks] == [1, 3]
 

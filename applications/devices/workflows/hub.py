@@ -5,7 +5,7 @@
     outcomes = await gateway.take(readings)
     await gateway.tick()  # normally once a minute
 
-Readings are stored before they are acknowledged. All other work is driven from the local database and retried until
+Readings are stored before they are acknowledged. All other work is driven from the database and retried until
 the ledger has it, so an outage or a crash neither loses nor duplicates anything.
 """
 
@@ -13,8 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from sqlite3 import Connection
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.contract import MINUTE_MS
@@ -27,7 +26,11 @@ from consilium.applications.devices.store.pruning import KEPT_MS, prune
 from consilium.applications.devices.workflows.recording import DailyRecordResult, all_of, record_due
 from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session
 from consilium.contracts.api import identity
+from consilium.database import TRANSIENT
 from consilium.ledger.api import Refused
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
 
 SILENCE_MINUTES: Final = 5
 """The interval between checks for silent devices."""
@@ -64,7 +67,7 @@ class Gateway:
         self._owner = owner
         self._recorder = recorder
         self._kept_ms = kept_ms
-        self._asked_at = self._turn = 0
+        self._asked_at = 0
 
     @property
     def now_ms(self) -> int:
@@ -98,7 +101,7 @@ class Gateway:
             raise CLOCK_BEHIND(f"by {-ahead_ms // 1000} s")
         gateway, secret = self._session.identity, self._owner.secret
         minute = await self.time_ms() // MINUTE_MS
-        await self._book.change(lambda file: minutes.begin(file, gateway, secret, minute))
+        await self._book.change(lambda transaction: minutes.begin(transaction, gateway, secret, minute))
 
     async def take(self, came: Sequence[Reading | ClockNote]) -> list[Outcome | None]:
         """Durably store received readings and clock comparisons, and return their outcomes."""
@@ -117,8 +120,7 @@ class Gateway:
             recorded: Sequence[DailyRecordResult] = ()
             if self._recorder is not None:
                 recorded = await record_due(self._recorder, self._book, self._owner, now_ms)
-            self._turn += 1
-            await self._book.change(partial(prune, now_ms=now_ms, kept_ms=self._kept_ms, turn=self._turn))
+            await self._book.change(partial(prune, now_ms=now_ms, kept_ms=self._kept_ms))
         return TickResult(anchored, flagged, recorded)
 
     async def anchor(self, minute: int) -> int:
@@ -144,12 +146,20 @@ class Gateway:
         if self.minute >= self._asked_at + SILENCE_MINUTES:
             now_ms = await self.time_ms()
             self._asked_at = now_ms // MINUTE_MS
-            await self._book.change(lambda file: alerts.check_missing_data(file, now_ms))
-        due = [one for one in await self._book.ask(alerts.waiting) if one.state == "due"]
+            await self._check_missing_data(now_ms)
+        due = await self._book.ask(alerts.due)
         plans = {one.name: one.id for one in await self._book.ask(alerts.plans)} if due else {}
         for ended in {one.plan for one in due} - plans.keys():
-            await self._book.change(partial(alerts.drop_plan, name=ended), of_devices=True)
+            await self._book.change(partial(alerts.drop_plan, name=ended))
         return sum(await all_of(self._flag(one, plans[one.plan]) for one in due if one.plan in plans))
+
+    async def _check_missing_data(self, now_ms: int) -> None:
+        """Search for silent devices without the write lock, and take it only to create their alerts."""
+        after: bytes | None = b""
+        while after is not None:
+            silent, after = await self._book.ask(partial(alerts.find_silent, now_ms=now_ms, after=after))
+            if silent:
+                await self._book.change(partial(alerts.check_missing_data, people=silent, now_ms=now_ms))
 
     async def _flag(self, look: alerts.StoredAlert, plan: bytes) -> bool:
         """Submit one alert and return whether it is now on the ledger."""
@@ -166,7 +176,7 @@ class Gateway:
                 return False
         (known,) = await client.looks(self._session, [look.id])
         flagged_ms = self._session.clock_ms if known is None else known.flagged_ms
-        await self._book.change(lambda file: alerts.flagged(file, look.id, flagged_ms))
+        await self._book.change(lambda transaction: alerts.flagged(transaction, look.id, flagged_ms))
         return True
 
 
@@ -201,13 +211,19 @@ async def external_alerts(session: Session, book: DeviceDatabase, owner: Owner) 
     return {one: look for one, look in zip(named, found, strict=True) if look is not None}
 
 
-def _keep(file: Connection, look: bytes, told: contract.Look | contract.Looked, now_ms: int) -> None:
+def _keep(
+    transaction: DatabaseTransaction, look: bytes, told: contract.Look | contract.Looked, now_ms: int
+) -> None:
     if told.answered_by is not None and told.answered_ms is not None:
-        alerts.answered(file, look, told.answered_by, told.answered_ms)
+        alerts.answered(transaction, look, told.answered_by, told.answered_ms)
     if isinstance(told, contract.Looked):
-        alerts.closed(file, look, now_ms)
+        alerts.closed(transaction, look, now_ms)
 
 
 def is_network_outage(refusal: Refused) -> bool:
-    """Return whether an error means only that the network is unreachable."""
-    return refusal.code.partition(".")[0] in ("mempool", "rpc") or refusal.code == "transaction.expired"
+    """Return whether an error means only that the network or the database is unavailable for now."""
+    return (
+        refusal.code in TRANSIENT
+        or refusal.code.partition(".")[0] in ("mempool", "rpc")
+        or refusal.code == "transaction.expired"
+    )

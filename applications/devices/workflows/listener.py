@@ -25,6 +25,7 @@ from consilium.applications.devices.model.acceptance import Outcome, Verdict
 from consilium.applications.devices.model.entries import require_readable
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.workflows.hub import Gateway
+from consilium.database import TRANSIENT
 from consilium.ledger.api import Refused
 
 HOST: Final = "127.0.0.1"
@@ -169,7 +170,12 @@ async def _converse(
         if not chunk:
             lines, rest = [rest], b""
         lines = [one for one in lines if one.strip()]
-        answers = await take_lines(gateway, lines, zone, tally) if lines else []
+        try:
+            answers = await take_lines(gateway, lines, zone, tally) if lines else []
+        except Refused as refusal:
+            if refusal.code not in TRANSIENT:
+                raise
+            return  # The connection closes without an acknowledgement, so the sender retries.
         if len(rest) > LINE_BYTES_MAX:
             answers.append({"error": error_value(BAD_LINE.code, f"more than {LINE_BYTES_MAX} bytes")})
         writer.write(b"".join(msgspec.json.encode(one) + b"\n" for one in answers))

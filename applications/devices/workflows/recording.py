@@ -1,4 +1,4 @@
-"""Write each completed day from the local database to the patient's chart as an encrypted record.
+"""Write each completed day from the database to the patient's chart as an encrypted record.
 
 A day is removed from the due list before its record is written, so data that arrives meanwhile makes it due again.
 Each transaction is saved in an outbox before it is sent, so after a crash no day is recorded twice or lost.
@@ -7,15 +7,15 @@ Each transaction is saved in an outbox before it is sent, so after a crash no da
 from __future__ import annotations
 
 import asyncio
-import sqlite3
 from collections.abc import Coroutine, Iterable, Sequence
 from datetime import date
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store import alerts, assignments, device_names
 from consilium.applications.devices.store.database import DeviceDatabase, Owner
-from consilium.applications.devices.store.days import Day, Days, gaps, readings
+from consilium.applications.devices.store.days import Day, DayDetails, Days, gaps, is_day, readings, schedule
+from consilium.applications.devices.store.sql import sa, tables
 from consilium.applications.devices.workflows import daily_record
 from consilium.client import (
     Outbox,
@@ -28,14 +28,18 @@ from consilium.client import (
     import_records,
     new_id,
 )
+from consilium.database import TRANSIENT
 from consilium.ledger.api import TRANSACTION_BYTES_MAX, Refused, codec
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
 
 CONCURRENT_DAYS: Final = 32
 """The number of days that are recorded concurrently."""
 RETRY_DELAY_MS: Final = 6 * 60 * 60 * 1000
 """The delay before retrying a day that the ledger rejected."""
 OUTAGE_PREFIXES: Final = frozenset({"custodian", "mempool", "rpc", "transaction", "vault"})
-"""Prefixes of error codes that indicate a problem with the network rather than with one day's record."""
+"""Prefixes of error codes that indicate a problem with the network rather than with one day."""
 GOING_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
 
 _T = TypeVar("_T")
@@ -65,7 +69,7 @@ class DailyRecordResult(NamedTuple):
 async def record_due(
     session: Session, book: DeviceDatabase, owner: Owner, now_ms: int
 ) -> list[DailyRecordResult]:
-    """Record all days that are due. Call it under `Book.alone`, with a session that may write for the institution.
+    """Record all days that are due. Call it under `book.alone`, with a session that may write for the institution.
 
     Raises Refused if the network is unreachable. Nothing is lost, and the next call resumes.
     """
@@ -77,8 +81,9 @@ async def record_due(
         clock_ms=lambda: session.clock_ms,
         sender=session.identity,
     )
-    while due := await book.ask(lambda file: _due(file, now_ms)):
-        found += await all_of(_record(together, book, owner, day, now_ms) for day in due)
+    while due := await book.ask(lambda transaction: _due(transaction, now_ms)):
+        results = await all_of(_unless_erased(_record(together, book, owner, day, now_ms)) for day in due)
+        found += [one for one in results if one is not None]
     return found
 
 
@@ -100,11 +105,21 @@ async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
     return [one.result() for one in tasks]
 
 
+async def _unless_erased(call: Coroutine[Any, Any, _T]) -> _T | None:
+    """Return a call's result, or None if the patient is erased while it runs."""
+    try:
+        return await call
+    except Refused as refusal:
+        if refusal.code != "database.erased":
+            raise
+        return None
+
+
 async def _record(
     session: Session, book: DeviceDatabase, owner: Owner, day: Day, now_ms: int
 ) -> DailyRecordResult:
-    going, patient, version = await book.change(lambda file: _begin(file, day))
-    content = await book.ask(lambda file: content_of(file, day))
+    going, patient, version = await book.change(lambda transaction: _begin(transaction, day))
+    content = await book.ask(lambda transaction: content_of(transaction, day))
     zone = Days(owner.zone).zone
     raw = await asyncio.to_thread(daily_record.record, content, patient, owner.who, zone, now_ms)
 
@@ -118,7 +133,7 @@ async def _record(
     except Refused as refusal:
         if outbox.pending is not None or _is_outage(refusal):
             raise
-        await book.change(lambda file: _put_off(file, day, now_ms + RETRY_DELAY_MS))
+        await book.change(lambda transaction: _put_off(transaction, day, now_ms + RETRY_DELAY_MS))
         return DailyRecordResult(patient, content.day, None, version, refusal)
     return await _complete(session, book, outbox, day, going)
 
@@ -131,8 +146,8 @@ async def _resume(session: Session, book: DeviceDatabase, now_ms: int) -> list[D
         if not going.transaction:
             await book.change(partial(_put_off, day=day, until_ms=now_ms))
         elif await outbox.resume(going) is not None:
-            found.append(await _complete(session, book, outbox, day, going))
-    return [one for one in found if one.refusal is not None]
+            found.append(await _unless_erased(_complete(session, book, outbox, day, going)))
+    return [one for one in found if one is not None and one.refusal is not None]
 
 
 async def _complete(
@@ -153,6 +168,8 @@ async def _complete(
 
 
 def _is_outage(refusal: Refused) -> bool:
+    if refusal.code in TRANSIENT:
+        return True
     return not isinstance(refusal, RefusedByLedger) and refusal.code.partition(".")[0] in OUTAGE_PREFIXES
 
 
@@ -176,56 +193,81 @@ class _DayOutbox(NamedTuple):
 # --- rows -------------------------------------------------------------------------------------------------------------
 
 
-def content_of(file: sqlite3.Connection, day: Day) -> daily_record.Content:
+def content_of(transaction: DatabaseTransaction, day: Day) -> daily_record.Content:
     """Load the readings, gaps and alerts of one day."""
-    days = Days.of(file)
+    days = Days.of(transaction)
     since_ms, until_ms = days.bounds(day.number)
-    kept = readings(file, day.person, since_ms, until_ms, day.sensitivity)
-    own = alerts.alerts_of(file, day.person, since_ms, until_ms, day.sensitivity)
-    names = {one.device: assignments.names_of(file, one.device) for one in kept}
+    kept = readings(transaction, day.person, since_ms, until_ms, day.sensitivity)
+    own = alerts.alerts_of(transaction, day.person, since_ms, until_ms, day.sensitivity)
+    names = {one.device: device_names.names_of(transaction, one.device) for one in kept}
     return daily_record.Content(
-        date.fromordinal(day.number), since_ms, until_ms, kept, gaps(file, kept), own, names
+        date.fromordinal(day.number), since_ms, until_ms, kept, gaps(transaction, kept), own, names
     )
 
 
-def _due(file: sqlite3.Connection, now_ms: int) -> Sequence[Day]:
-    asked = "SELECT person, day, sensitivity FROM days WHERE due_ms <= ? AND going IS NULL ORDER BY due_ms LIMIT ?"
-    return [Day._make(row) for row in file.execute(asked, (now_ms, CONCURRENT_DAYS))]
+def _due(transaction: DatabaseTransaction, now_ms: int) -> Sequence[Day]:
+    c = tables.DAYS.c
+    query = tables.DAYS.select().where(c.due_ms <= now_ms, c.going.is_(None)).order_by(c.due_ms)
+    return [_day_of(transaction, row) for row in transaction.execute(query.limit(CONCURRENT_DAYS))]
 
 
-def _going(file: sqlite3.Connection) -> list[tuple[Day, Going]]:
-    asked = "SELECT person, day, sensitivity, going FROM days WHERE going IS NOT NULL"
-    return [(Day._make(row[:3]), codec.decode(row[3], Going, GOING_BYTES_MAX)) for row in file.execute(asked)]
+def _going(transaction: DatabaseTransaction) -> list[tuple[Day, Going]]:
+    rows = transaction.execute(tables.DAYS.select().where(tables.DAYS.c.going.is_not(None)))
+    return [
+        (_day_of(transaction, row), codec.decode(transaction.decrypt(row.going), Going, GOING_BYTES_MAX))
+        for row in rows
+    ]
 
 
-def _latest(file: sqlite3.Connection, day: Day) -> tuple[bytes | None, int, bytes]:
+def _day_of(transaction: DatabaseTransaction, row: sa.Row[Any]) -> Day:
+    return Day(row.patient, row.day, transaction.unpack(row.details, DayDetails).sensitivity)
+
+
+def _row(transaction: DatabaseTransaction, day: Day) -> sa.Row[Any]:
+    """Return a day's row. Raises Refused `database.erased` if its patient has been erased."""
+    row = transaction.execute(tables.DAYS.select().where(is_day(transaction, day))).first()
+    if row is None:
+        raise Refused("database.erased")
+    return row
+
+
+def _update(transaction: DatabaseTransaction, day: Day, **values: object) -> None:
+    transaction.execute(tables.DAYS.update().where(is_day(transaction, day)), values)
+
+
+def _latest(transaction: DatabaseTransaction, day: Day) -> tuple[bytes | None, int, bytes]:
     """Return the day's latest record, its version and the patient."""
-    asked = """SELECT record, version, who FROM days JOIN people ON people.id = person
-        WHERE person = ? AND day = ? AND sensitivity = ?"""
-    record, version, patient = file.execute(asked, day).fetchone()
-    return record, version, patient
+    row = _row(transaction, day)
+    return (
+        transaction.unpack(row.details, DayDetails).record,
+        row.version,
+        assignments.identity_of(transaction, day.person),
+    )
 
 
-def _begin(file: sqlite3.Connection, day: Day) -> tuple[Going, bytes, int]:
-    outdated, version, patient = _latest(file, day)
+def _begin(transaction: DatabaseTransaction, day: Day) -> tuple[Going, bytes, int]:
+    outdated, version, patient = _latest(transaction, day)
     going = Going(new_id(), outdated)
-    said = "UPDATE days SET due_ms = NULL, going = ? WHERE person = ? AND day = ? AND sensitivity = ?"
-    file.execute(said, (codec.encode(going), *day))
+    _update(transaction, day, due_ms=None, going=transaction.encrypt(day.person, codec.encode(going)))
     return going, patient, version
 
 
-def _note(file: sqlite3.Connection, day: Day, going: Going) -> None:
-    said = "UPDATE days SET going = ? WHERE person = ? AND day = ? AND sensitivity = ?"
-    file.execute(said, (codec.encode(going), *day))
+def _note(transaction: DatabaseTransaction, day: Day, going: Going) -> None:
+    _row(transaction, day)  # Encrypting for an erased patient would create a new key.
+    _update(transaction, day, going=transaction.encrypt(day.person, codec.encode(going)))
 
 
-def _done(file: sqlite3.Connection, day: Day, record: bytes) -> None:
-    said = """UPDATE days SET going = NULL, record = ?, version = version + 1
-        WHERE person = ? AND day = ? AND sensitivity = ?"""
-    file.execute(said, (record, *day))
+def _done(transaction: DatabaseTransaction, day: Day, record: bytes) -> None:
+    version = _row(transaction, day).version + 1
+    _update(
+        transaction,
+        day,
+        going=None,
+        version=version,
+        details=transaction.pack(day.person, DayDetails(day.sensitivity, record)),
+    )
 
 
-def _put_off(file: sqlite3.Connection, day: Day, until_ms: int) -> None:
-    said = """UPDATE days SET going = NULL, due_ms = COALESCE(due_ms, ?)
-        WHERE person = ? AND day = ? AND sensitivity = ?"""
-    file.execute(said, (until_ms, *day))
+def _put_off(transaction: DatabaseTransaction, day: Day, until_ms: int) -> None:
+    _update(transaction, day, going=None)
+    schedule(transaction, day, until_ms)
