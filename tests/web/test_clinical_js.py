@@ -85,7 +85,7 @@ def test_an_allergy_shows_the_worst_reaction_of_any_source(describe):
         return {"source": source, "resource": resource | elements}
 
     [line] = describe(
-        allergy("west", "Rash", "mild", recordedDate="2025"),
+        allergy("west", "Rash", "mild", recordedDate="2025", verificationStatus=coded("unconfirmed")),
         allergy("north", "Anaphylaxis", "severe", recordedDate="2009", criticality="high"),
         allergy("east", "Coma", "severe", verificationStatus=coded("entered-in-error")),
     )["allergies"]["current"]
@@ -248,6 +248,8 @@ def test_the_banner_merges_the_sources(describe):
         flag("Do not resuscitate"),
         flag("Isolation", period={"end": "2020"}),
         flag("Falls", status="inactive"),
+        {"resourceType": "ServiceRequest", "status": "active", "doNotPerform": True, "code": {"text": "MRI"}},
+        {"resourceType": "ServiceRequest", "status": "active", "code": {"text": "CT"}},
         device("Pacemaker"),
         device("Analyser", patient=None),
         device("Stent"),
@@ -267,6 +269,7 @@ def test_the_banner_merges_the_sources(describe):
     assert [(line["title"], texts(line["warnings"])) for line in banner["flags"]] == [
         ("Do not resuscitate", []),
         ("Violent", ["Not confirmed"]),
+        ("Do not perform: MRI", ["Do not perform"]),
     ]
     assert [line["title"] for line in banner["devices"]] == ["Pacemaker"]
 

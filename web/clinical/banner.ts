@@ -1,4 +1,4 @@
-// Builds the patient banner from the Patient, Flag, Consent and device records of all sources.
+// Builds the patient banner from the records of all sources.
 
 import type { Identifier } from "fhir/r4.js";
 import { isBefore } from "./calendar.ts";
@@ -10,7 +10,7 @@ import { TIMING } from "./texts/phrases.ts";
 import type { Context } from "./titles.ts";
 import type { Banner, ChartRecord, ClinicalDate, ListItem, Warning } from "./types.ts";
 
-export const BANNER_TYPES = ["Patient", "Flag", "Consent", "Device", "DeviceUseStatement"];
+export const BANNER_TYPES = ["Patient", "Flag", "Consent", "ServiceRequest", "Device", "DeviceUseStatement"];
 const MONTHS_SHOWN_MAX = 23;
 
 /** Returns the age in days, months or years. If the date of birth is partial, the age can be a range. */
@@ -48,7 +48,7 @@ function linesOf<R extends ChartRecord>(items: Described<R>[]): ListItem<R>[] {
   ];
 }
 
-const isInForce = (item: Described) => !item.standing.ended && !hasCode(item, "inactive", "completed", "stopped", "rejected", "draft", "proposed");
+const isInForce = (item: Described) => !item.standing.ended && !hasCode(item, "inactive", "completed", "stopped", "rejected", "revoked", "draft", "proposed");
 
 function devicesInUse<R extends ChartRecord>({ references }: Context, valid: Described<R>[]): Described<R>[] {
   const statements = valid.filter(({ entry }) => entry.type === "DeviceUseStatement");
@@ -82,6 +82,9 @@ export function buildBanner<R extends ChartRecord>(context: Context, all: Descri
   if (!isDeceased && records.some(({ resource }) => hasDied(resource))) conflict(language.phrase("unconfirmedDeath"), "unconfirmed");
 
   const isAlert = ({ entry, resource }: Described) => entry.type === "Flag" || (entry.type === "Consent" && codes(resource.scope).includes("adr"));
+  const prohibitions = valid.filter((item) => item.entry.type === "ServiceRequest" && item.entry.negated && isInForce(item));
+  // A banner may show only titles, so the title of an order not to do something includes the negation.
+  const negate = (line: ListItem<R>) => ({ ...line, title: join([language.phrase("warning.doNotPerform"), line.title], ": ") });
   return {
     name,
     otherNames: others.map(([other, [{ use }]]) => qualified(other, language.code(text(use)))),
@@ -91,7 +94,7 @@ export function buildBanner<R extends ChartRecord>(context: Context, all: Descri
     identifiers: identifiers(context, patients),
     deceased: deaths[0] ? language.phrase("died", { date: deaths[0].day }) : isDeceased ? language.phrase("deceased") : "",
     warnings: [...groupBy(warnings, (warning) => warning.text).values()].map(([first]) => first),
-    flags: linesOf(valid.filter((item) => isAlert(item) && isInForce(item))),
+    flags: [...linesOf(valid.filter((item) => isAlert(item) && isInForce(item))), ...linesOf(prohibitions).map(negate)],
     devices: linesOf(devicesInUse(context, valid)),
   };
 }

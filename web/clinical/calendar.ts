@@ -64,6 +64,10 @@ export class Calendar {
     return date.precision === "time" ? date.ms < this.nowMs : date.iso < this.today.slice(0, date.iso.length);
   }
 
+  isFuture(date: ClinicalDate): boolean {
+    return date.ms > this.nowMs;
+  }
+
   #readerOffset(ms: number): number {
     return offsetMinutes(this.#formats.offset.format(ms));
   }

@@ -25,7 +25,7 @@ const ABSENCE_NAMES: [RegExp, string][] = [
 ];
 const NO_INFORMATION = /^(1287211007|no-\w+-info)$/;
 /** These warnings stay on a line if any of its merged records has them. */
-const CARRIED: Warning["code"][] = ["modifier", "incomplete", "high-risk", "status"];
+const CARRIED: Warning["code"][] = ["modifier", "incomplete", "high-risk"];
 
 export const dateOf = ({ entry }: Described): ClinicalDate => entry.date ?? entry.recorded;
 export const hasCode = ({ standing }: Described, ...wanted: string[]): boolean => standing.codes.some((code) => wanted.includes(code));
@@ -63,7 +63,9 @@ export function lineOf<R extends ChartRecord>(merged: Described<R>[], history: D
   const [{ entry }] = merged;
   const names = [...groupBy(merged, (item) => fold(item.entry.title)).values()].map(([item]) => item.entry.title);
   const first = merged.reduce((oldest, item) => (item.entry.record.recordedMs <= oldest.entry.record.recordedMs ? item : oldest));
-  const carried = merged.flatMap((item) => item.entry.warnings.filter(({ code }) => CARRIED.includes(code)));
+  // "On hold" must stay visible, but one source's "Not verified" must not weaken another source's diagnosis.
+  const keepsStatus = entry.category === "medications" || entry.category === "immunizations";
+  const carried = merged.flatMap((item) => item.entry.warnings.filter(({ code }) => CARRIED.includes(code) || (keepsStatus && code === "status")));
   return {
     key: first.entry.recordId,
     title: join(names, " / "),

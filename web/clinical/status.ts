@@ -1,6 +1,5 @@
 // Reads the modifier elements of a resource: its statuses, its intent, negations and its period of validity.
 
-import { isBefore } from "./calendar.ts";
 import { recordedName, type Formats } from "./datatypes.ts";
 import { dosageSteps } from "./dosage.ts";
 import { codes, list, lookup, object, select, text, type Json } from "./elements.ts";
@@ -86,7 +85,7 @@ export function standingOf(formats: Formats, { record, resource }: Located): Sta
   const { start, end } = validity(formats, resource);
   const ended = Boolean(end && calendar.hasPassed(end));
   if (end && ended) warn("ended", "info", language.phrase("warning.ended", { date: end.day }));
-  if (start && isBefore(calendar.instant(calendar.nowMs), start)) warn("not-started", "info", language.phrase("warning.notStarted", { date: start.day }));
+  if (start && calendar.isFuture(start)) warn("not-started", "info", language.phrase("warning.notStarted", { date: start.day }));
 
   const decisive = statuses.find(({ code }) => code === "entered-in-error") ?? statuses.find(({ code }) => NEGATIONS.includes(code));
   return {

@@ -280,7 +280,7 @@ def _prohibited(line: Sequence[Record], order: Record) -> str:
 
 
 def _disputed(line: Sequence[Record], denial: Record, date: ClinicalDate) -> str:
-    status = status_text("refuted" if denial.has("refuted") else denial.statuses[0])
+    status = status_text("refuted" if denial.has("refuted") else next(iter(denial.statuses), ""))
     return f'{_title(line)} is recorded as current, but a record of {date.day} says "{status}".'
 
 
