@@ -8,6 +8,7 @@ The GET request reads only memory. It opens no chart and adds nothing to the pat
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 from hashlib import blake2b
@@ -17,14 +18,15 @@ import msgspec
 from aiohttp import web
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.session import Session
 from consilium.contracts.writing import reasons
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.charts.records import ReadChart
 from consilium.gateway.charts.scope import Scope, scope_of
-from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.rest.values import private_json_response, read_value
+from consilium.gateway.staff.releasable import releasable_documents
 from consilium.gateway.staff.routes import ROOT, person
 from consilium.ledger.errors import Refused
 
@@ -61,16 +63,18 @@ def routes(askers: TokenResolver, charts: OpenCharts) -> list[web.RouteDef]:
             if refusal.code not in ("gateway.denied", "gateway.unreachable"):
                 raise
             is_unreachable = refusal.code == "gateway.unreachable"
+        session = asker.session
+        institution = (await session.identity_of(session.identity)).sponsor or session.identity
         scope = read.scope if read else await scope_of(asker, patient, wait=False)
         return private_json_response(
             {
-                **_contents(read),
+                **await asyncio.to_thread(_contents, read, institution),
                 "scope": {
                     "general": _coverage(scope, scope.general),
                     "sensitive": _coverage(scope, scope.sensitive),
                 },
                 "incomplete": is_unreachable or (read is not None and (read.is_behind or bool(read.failed))),
-                "write_basis": await _has_write_basis(asker, patient),
+                "write_basis": await _has_write_basis(session, institution, patient),
             }
         )
 
@@ -88,10 +92,10 @@ def chart_fingerprint(chart: OpenChart) -> str:
     return digest.hexdigest()
 
 
-def _contents(read: ReadChart | None) -> dict[str, Any]:
-    """Describe the records that the clinician may read: which are sensitive, and which are too large for a chart."""
+def _contents(read: ReadChart | None, institution: bytes) -> dict[str, Any]:
+    """Describe the records that the clinician may read: which are sensitive, releasable, or too large for a chart."""
     if read is None:
-        return {"mark": "", "sensitive": [], "large": []}
+        return {"mark": "", "sensitive": [], "releasable": [], "large": []}
     large = [
         {
             "record": line.record.hex(),
@@ -102,7 +106,13 @@ def _contents(read: ReadChart | None) -> dict[str, Any]:
         for line in read.large
     ]
     sensitive = sorted(one.hex() for one in read.sensitive)
-    return {"mark": chart_fingerprint(read.chart), "sensitive": sensitive, "large": large}
+    releasable = [one.hex() for one in releasable_documents(read.chart, read.sensitive, institution)]
+    return {
+        "mark": chart_fingerprint(read.chart),
+        "sensitive": sensitive,
+        "releasable": releasable,
+        "large": large,
+    }
 
 
 def _coverage(scope: Scope, compartments: Sequence[bytes]) -> str:
@@ -111,10 +121,8 @@ def _coverage(scope: Scope, compartments: Sequence[bytes]) -> str:
     return "all" if (scope.permitted - scope.conditional).issuperset(compartments) else "some"
 
 
-async def _has_write_basis(asker: FhirRequester, patient: bytes) -> bool:
-    """Return whether a record that the requester's institution writes now counts as confirmed."""
-    session = asker.session
-    institution = (await session.identity_of(session.identity)).sponsor or session.identity
+async def _has_write_basis(session: Session, institution: bytes, patient: bytes) -> bool:
+    """Return whether a record that the institution writes now counts as confirmed."""
     reason = await CertifiedState(session.rpc).judge(
         lambda state: reasons.reason_of(state, institution, patient, session.clock_ms)
     )

@@ -11,19 +11,20 @@ Source: FHIR R4 http.html.
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 from aiohttp import hdrs, web
 
 from consilium.formats.fhir import definitions
-from consilium.gateway.charts.chart import Charts
+from consilium.gateway.charts.chart import Charts, Entry
 from consilium.gateway.core.capability import DeclaredCapabilities
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request, require_scope
 from consilium.gateway.rest.bundles import raw as encoded
 from consilium.gateway.rest.outcomes import outcome_of
-from consilium.gateway.rest.responses import PRIVATE, decode, fhir_response, http_date
+from consilium.gateway.rest.responses import PRIVATE, decode, encode, fhir_response, http_date
 from consilium.gateway.writes import incoming
 from consilium.gateway.writes.bundles import Bundles
 from consilium.gateway.writes.changes import IncomingResource, ResourceWriter, WriteResult, require_own
@@ -31,6 +32,7 @@ from consilium.gateway.writes.errors import as_http_error
 from consilium.gateway.writes.patch import patched
 from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ingest.queue.api import IngestionQueue, QueuedBatchStatus
+from consilium.ingest.validation.references import ABOUT
 from consilium.ledger.errors import Refused
 
 NOT_HERE: Final = frozenset(
@@ -39,6 +41,7 @@ NOT_HERE: Final = frozenset(
 """Types that are not chart records, or that have their own routes."""
 WRITTEN: Final = sorted(definitions.resource_types() - NOT_HERE)
 _TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(NOT_HERE))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
+_LOCAL_REFERENCE: Final = re.compile(rb'"(?:reference|url)":"urn:(?:uuid|oid):')
 
 SERVED: Final = DeclaredCapabilities(
     interactions={**dict.fromkeys(WRITTEN, ("create", "update", "patch")), "": ("transaction", "batch")},
@@ -89,9 +92,7 @@ class _Writer:
         steps = await _strict(await incoming.body(request, incoming.PATCH, *incoming.MERGES))
         async with self._changing.alone(kind, identifier):
             before = await self._changing.current(asker, kind, identifier, version)
-            raw = patched(
-                decode(before.entry.original), steps, merges=request.content_type in incoming.MERGES
-            )
+            raw = patched(_patch_target(before.entry), steps, merges=request.content_type in incoming.MERGES)
             brought = IncomingResource(kind, raw, await _strict(raw), base_of(request))
             require_own(asker, brought)
             return await _answered(request, await self._changing.replace(asker, brought, before))
@@ -129,6 +130,18 @@ class _Writer:
     async def _brought(self, request: web.Request, kind: str) -> IncomingResource:
         raw, value = await _resource(request)
         return IncomingResource(kind, raw, value, base_of(request), request.headers.get("If-None-Exist", ""))
+
+
+def _patch_target(entry: Entry) -> Any:
+    """Return the author's resource, without the references that meant something only in an imported file.
+
+    Elements with such a reference, and those that name the patient, are taken as the endpoint serves them.
+    """
+    resource = decode(entry.original)
+    for name, value in resource.items():
+        if name != "meta" and (name in ABOUT or _LOCAL_REFERENCE.search(encode(value))):
+            resource[name] = decode(encode(entry.resource[name]))  # A copy, because the chart is shared.
+    return resource
 
 
 async def _resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:

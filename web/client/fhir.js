@@ -39,9 +39,10 @@ export class Fhir {
   async ask(method, path, { resource, headers = {}, parse = JSON.parse } = /** @type {{resource?: any, headers?: Record<string, string>, parse?: (text: string) => any}} */ ({})) {
     const given = { Accept: MEDIA, Authorization: `Bearer ${await this.#token()}`, ...(resource ? { "Content-Type": MEDIA } : {}), ...headers };
     const address = path.startsWith("http") ? path : `${this.base}/${path}`;
+    const body = typeof resource === "string" ? resource : resource && JSON.stringify(resource);
     let answer, text;
     try {
-      answer = await fetch(address, { method, headers: given, body: resource && JSON.stringify(resource), signal: AbortSignal.timeout(WAIT_MS) });
+      answer = await fetch(address, { method, headers: given, body, signal: AbortSignal.timeout(WAIT_MS) });
       text = await answer.text();
     } catch (error) {
       throw new Refused(error.name === "TimeoutError" ? "rpc.timeout" : "rpc.unreachable", this.base);

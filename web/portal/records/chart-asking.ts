@@ -102,7 +102,7 @@ class ChartAsking extends SourceElement<ClinicianSource> {
     const button = (includesSensitive: boolean, key: string, style: string) =>
       html`<button class=${style} ?disabled=${this.isBusy} @click=${() => this.#ask(includesSensitive)}>${t(key)}</button>`;
     return html`<div class="request">
-        <p>${t(this.#summary())}</p>
+        ${this.source.access === "open" ? html`<p>${t(this.#summary())}</p>` : nothing}
         ${needsGeneral ? button(false, "request.general", "") : nothing}
         ${needsSensitive ? button(true, scope.general === "all" ? "request.sensitive" : "request.everything", "second") : nothing}
         <label>${t("request.purpose")}
@@ -114,8 +114,8 @@ class ChartAsking extends SourceElement<ClinicianSource> {
   }
 
   #summary(): string {
-    const { scope, access } = this.source;
-    if (access !== "open" || (scope?.general === "all" && scope.sensitive === "all")) return "request.scope.elsewhere";
+    const { scope } = this.source;
+    if (scope?.general === "all" && scope.sensitive === "all") return "request.scope.elsewhere";
     return scope?.general === "all" && scope.sensitive === "none" ? "request.scope.general" : "request.scope.some";
   }
 

@@ -4,7 +4,7 @@
 import { Refused, isAway } from "../../client/refused.js";
 import { pause } from "../../client/rpc.js";
 import { Staffroom } from "../../client/staffroom.js";
-import { type Category, parseFhir } from "../../clinical/index.ts";
+import { type Category, parseFhir, stringifyFhir } from "../../clinical/index.ts";
 import type { Shift } from "../shift/shift.js";
 import { ChartSource, type Scope, type SourceRecord, UPDATE_INTERVAL_MS, sleep } from "./source.ts";
 
@@ -22,6 +22,7 @@ interface OpenedChart {
   write_basis: boolean;
   incomplete: boolean;
   sensitive: string[];
+  releasable: string[];
   large: { record: string; author: string; recorded_ms: number; confirmed: boolean }[];
 }
 
@@ -67,6 +68,7 @@ export class ClinicianSource extends ChartSource {
   #mark: string | null = null;
   #reportedMark = "";
   #updatedMs = 0;
+  #releasable: ReadonlySet<string> = new Set();
   #hasFirstTypes = false;
   /** Only the first load of a chart is the clinician's own request, which the ledger may refuse. */
   #hasOpened: boolean;
@@ -102,9 +104,9 @@ export class ClinicianSource extends ChartSource {
     }
   }
 
-  #applyStatus({ scope, mark, write_basis: hasWriteBasis }: OpenedChart): void {
+  #applyStatus({ scope, mark, releasable, write_basis: hasWriteBasis }: OpenedChart): void {
     this.setScope(scope);
-    [this.#reportedMark, this.hasWriteBasis] = [mark, hasWriteBasis];
+    [this.#reportedMark, this.#releasable, this.hasWriteBasis] = [mark, new Set(releasable), hasWriteBasis];
     // Remove revoked records at once, even if the reload then fails.
     const isPermitted = (record: SourceRecord) => scope[record.categories.length > 0 ? "sensitive" : "general"] !== "none";
     this.#keepOnly((record) => record.source === this.shift.institution || isPermitted(record));
@@ -185,9 +187,7 @@ export class ClinicianSource extends ChartSource {
 
   /** Returns whether this institution wrote a document that is restricted only because nobody has released it. */
   canRelease(record: SourceRecord): boolean {
-    const { resourceType, meta } = record.resource as { resourceType: string; meta?: { security?: unknown[] } };
-    const isDocument = ["DocumentReference", "DiagnosticReport", "Composition", "Communication", "Media"].includes(resourceType);
-    return isDocument && record.source === this.shift.institution && record.categories.length > 0 && !meta?.security?.length;
+    return this.#releasable.has(record.recordId) && record.resource.resourceType !== "Binary"; // A file is released with its document.
   }
 
   /**
@@ -196,12 +196,19 @@ export class ClinicianSource extends ChartSource {
    * It returns whether that version has reached the chart. The classifier keeps it restricted if it finds a sensitive topic.
    */
   async release(record: SourceRecord): Promise<boolean> {
-    const content = JSON.stringify(record.resource);
-    const files = this.records.filter((one) => one.resource.resourceType === "Binary" && one.source === record.source &&
-      one.categories.length > 0 && content.includes(`"Binary/${String(one.resource.id)}"`));
-    const headers = { ...this.#headers, "Content-Type": "application/merge-patch+json" };
-    for (const { resource } of [...files, record]) {
-      await this.shift.fhir.ask("PATCH", `${resource.resourceType}/${String(resource.id)}`, { resource: { meta: { security: [RELEASED] } }, headers });
+    const content = JSON.stringify({ ...record.resource, meta: undefined });
+    const files = this.records.filter((one) => one.resource.resourceType === "Binary" && this.#releasable.has(one.recordId) &&
+      content.includes(`"Binary/${String(one.resource.id)}"`));
+    const meta = { security: [RELEASED] };
+    const pathOf = ({ resource }: SourceRecord) => `${resource.resourceType}/${String(resource.id)}`;
+    if (files.length === 0) {
+      const headers = { ...this.#headers, "Content-Type": "application/merge-patch+json" };
+      await this.shift.fhir.ask("PATCH", pathOf(record), { resource: { meta }, headers });
+    } else {
+      // A Binary names no patient, so it can be written only in a transaction with its document.
+      const entry = [record, ...files].map((one) => ({ fullUrl: one.fullUrl, resource: { ...one.resource, meta }, request: { method: "PUT", url: pathOf(one) } }));
+      const transaction = stringifyFhir({ resourceType: "Bundle", type: "transaction", entry });
+      await this.shift.fhir.ask("POST", this.shift.fhir.base, { resource: transaction, headers: this.#headers });
     }
     this.released.add(record.resource.id);
     for (let attempt = 0; attempt < RELEASE_ATTEMPTS; attempt++) {

@@ -22,7 +22,12 @@ class ReleaseElement extends SourceElement<ClinicianSource> {
 
   override render() {
     const { source, record, status } = this;
-    if (source.reader !== "clinician" || !(source.canRelease(record) || source.released.has(record.resource.id))) return nothing;
+    if (source.reader !== "clinician") return nothing;
+    if (!source.canRelease(record) && !source.released.has(record.resource.id)) {
+      const isOwnSensitive = record.source === source.shift.institution && record.categories.length > 0;
+      const isLetter = record.resource.resourceType === "DocumentReference";
+      return isOwnSensitive && isLetter ? html`<div class="release"><p role="status">${t("release.sensitive")}</p></div>` : nothing;
+    }
     const released = source.releasedVersion(record);
     const result = released ? this.#result(released) : status === "pending" ? "pending" : "";
     return html`<div class="release">

@@ -128,6 +128,25 @@ async def test_a_patch_is_a_new_version(desk: Desk) -> None:
     await desk.send("PATCH", place, {"resourceType": "Parameters", "parameter": []}, 400)
 
 
+async def test_a_label_on_an_imported_resource_is_a_new_version(desk: Desk) -> None:
+    _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
+    origin = next(one for one in made["meta"]["extension"] if one["url"] == ORIGIN)
+    institution = bytes.fromhex(origin["extension"][0]["valueIdentifier"]["value"])
+    imported = json.dumps(
+        desk.pulse(subject={"reference": "urn:uuid:00000000-0000-4000-8000-000000000001"})
+    ).encode()
+    records = [ChartRecord(b"R" * 16, institution, 1, imported, "Observation")]
+    desk.endpoint.charts.by_patient[desk.patient] = chart_of(records, patient=desk.patient)
+    await desk.endpoint.get(f"Patient/{desk.who}")
+    security = [{"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "N"}]
+    for identifier in (made["id"], (b"R" * 16).hex()):
+        for _ in range(2):  # A repeated patch changes nothing.
+            _, found = await desk.send(
+                "PATCH", f"Observation/{identifier}", {"meta": {"security": security}}, 200
+            )
+            assert (found["meta"]["versionId"], found["meta"]["security"]) == ("2", security)
+
+
 @pytest.mark.parametrize(
     ("wish", "kind"),
     [("minimal", None), ("representation", "Observation"), ("OperationOutcome", "OperationOutcome")],

@@ -14,10 +14,12 @@ const RESOURCES = new Map<string, () => Promise<{ default: Uint8Array }>>([
 ]);
 /** Pages are drawn at this width, which stays legible if the reader zooms in. */
 const CANVAS_WIDTH_PX = 1600;
+/** Later pages are drawn only while they are near the screen, to limit memory. If printed, they show their plain text. */
+const PERMANENT_PAGES = 5;
 const CANVAS_PIXELS_MAX = 8_000_000;
 
 /**
- * Renders all pages into `container` until the signal aborts. Only the pages near the screen hold a drawing.
+ * Renders all pages into `container` until the signal aborts.
  *
  * It rejects if the file cannot be opened, and calls `notice` if a part of it cannot be shown.
  */
@@ -52,8 +54,9 @@ export async function showPdf(container: HTMLElement, bytes: Uint8Array, signal:
       const page = await pdf.getPage(number);
       const sheet = addSheet(container, page, t("document.page", { number, total: pdf.numPages }));
       pages.set(sheet, page);
-      observer.observe(sheet);
       await addText(sheet, page);
+      if (number > PERMANENT_PAGES) observer.observe(sheet);
+      else await draw(sheet, page);
     } catch {
       notice("partial");
     }

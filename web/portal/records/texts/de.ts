@@ -63,8 +63,9 @@ export default {
   "release.button": "Als allgemein freigeben",
   "release.done": "Freigegeben. Wer die allgemeinen Unterlagen lesen darf, kann jetzt auch dieses Dokument lesen.",
   "release.unconfirmed": "Freigegeben. Wer die allgemeinen Unterlagen lesen darf, kann jetzt auch dieses Dokument lesen. Es gilt als unbestätigt, bis die betroffene Person oder ihre Vertretung es bestätigt.",
-  "release.sensitive": "Dieses Dokument bleibt geschützt, weil es ein sensibles Thema erwähnt oder zu einem sensiblen Eintrag gehört.",
+  "release.sensitive": "Dieses Dokument bleibt geschützt, weil es ein sensibles Thema erwähnt, als vertraulich gekennzeichnet ist oder zu einem sensiblen Eintrag gehört.",
   "release.pending": "Die Freigabe ist in Ihrer Einrichtung gespeichert und wird wirksam, sobald das Netzwerk sie bestätigt.",
+  "release.count": { one: "Das Dokument wurde als allgemein freigegeben.", other: "{count} Dokumente wurden als allgemein freigegeben." },
   "release.waiting": {
     one: "Ein Dokument Ihrer Einrichtung ist noch geschützt. Öffnen Sie es unter „Dokumente“, um es als allgemein freizugeben.",
     other: "{count} Dokumente Ihrer Einrichtung sind noch geschützt. Öffnen Sie sie unter „Dokumente“, um sie als allgemein freizugeben.",

@@ -63,8 +63,9 @@ export default {
   "release.button": "Release as general",
   "release.done": "Released. Everyone who may read the general records can now read this document.",
   "release.unconfirmed": "Released. Everyone who may read the general records can now read this document, marked as unconfirmed until the patient or a guardian confirms it.",
-  "release.sensitive": "This document stays restricted, because it mentions a sensitive topic or belongs to a sensitive record.",
+  "release.sensitive": "This document stays restricted, because it mentions a sensitive topic, is labelled as confidential, or belongs to a sensitive record.",
   "release.pending": "The release is stored at your institution, and takes effect when the network confirms it.",
+  "release.count": { one: "The document was released as general.", other: "{count} documents were released as general." },
   "release.waiting": {
     one: "One document of your institution is still restricted. Open it under Documents to release it as general.",
     other: "{count} documents of your institution are still restricted. Open them under Documents to release them as general.",
