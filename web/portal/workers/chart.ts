@@ -9,6 +9,7 @@ import { LARGE, fetchRecords, request } from "../../client/reading.js";
 import { Refused } from "../../client/refused.js";
 import { pause } from "../../client/rpc.js";
 import type { Session } from "../../client/session.js";
+import type { Provision } from "../pages/sharing-rules.js";
 import { serve, sessionOf } from "../parts/work.js";
 import type { LargeRecord, RecordHeader, Scope } from "../records/source.ts";
 
@@ -34,6 +35,8 @@ interface Permission {
   untilMs: number | null;
 }
 
+/** The party under which the ledger indexes consents that name nobody. */
+const EVERYBODY = "00".repeat(16);
 const GENERAL = "general";
 const SENSITIVE_CATEGORIES = CLASSES.length - 1;
 /** The most records that one access request can name. */
@@ -86,7 +89,12 @@ async function readNamed(session: Session, records: string[], progress: (count: 
 
 async function permission(session: Session, patient: string, shared?: Record<string, string>): Promise<Permission> {
   if (patient === session.identity) return { categories: await classesOf(session), untilMs: null };
-  if (shared) return { categories: (await hasConsent(session, patient)) ? shared : {}, untilMs: null };
+  const [granted, isDenied] = await Promise.all([shared ? linkPermission(session, patient, shared) : guardianPermission(session, patient),
+    denialsToEverybody(session, patient)]);
+  return { ...granted, categories: Object.fromEntries(Object.entries(granted.categories).filter(([compartment]) => !isDenied(compartment))) };
+}
+
+async function guardianPermission(session: Session, patient: string): Promise<Permission> {
   // A guardian reads the general records. Other representatives read nothing.
   const { value: account, timeMs } = await session.stateAt("account", patient);
   const representatives: { identity: string; capacity: string; not_after: number }[] = account?.representatives ?? [];
@@ -98,10 +106,29 @@ async function permission(session: Session, patient: string, shared?: Record<str
   return { categories: Object.fromEntries(general.map((compartment) => [compartment, GENERAL])), untilMs: Number(guardian.not_after) };
 }
 
-async function hasConsent(session: Session, patient: string): Promise<boolean> {
-  const consents: string[] = (await session.state("grants", patient, session.identity))?.consents ?? [];
-  const valid = await Promise.all(consents.map(async (consent) => stands(session, await session.state("consent", consent))));
-  return valid.includes(true);
+async function linkPermission(session: Session, patient: string, shared: Record<string, string>): Promise<Permission> {
+  const consents = await consentsFor(session, patient, session.identity);
+  return { categories: consents.length > 0 ? shared : {}, untilMs: null };
+}
+
+/** A patient's denial to everybody also binds guardians and links. Returns whether it closes a compartment. */
+async function denialsToEverybody(session: Session, patient: string): Promise<(compartment: string) => boolean> {
+  const consents = await consentsFor(session, patient, EVERYBODY);
+  const nowMs = Date.now();
+  return (compartment) => consents.some(({ provisions }) => {
+    const matching = provisions.filter((one) => !one.conditional && one.not_before <= nowMs && nowMs < one.not_after &&
+      (one.actors?.includes(session.identity) ?? true) && (one.purposes?.includes("PATRQT") ?? true) && (one.compartments?.includes(compartment) ?? true));
+    const depth = Math.max(...matching.map((one) => one.depth));
+    return matching.some((one) => one.depth === depth && one.effect === "deny"); // The deepest provision decides.
+  });
+}
+
+/** Returns the consents that name a party and have not been revoked. */
+async function consentsFor(session: Session, patient: string, party: string): Promise<{ provisions: Provision[] }[]> {
+  const ids: string[] = (await session.state("grants", patient, party))?.consents ?? [];
+  const consents = await Promise.all(ids.map((id) => session.state("consent", id)));
+  const valid = await Promise.all(consents.map((consent) => stands(session, consent)));
+  return consents.filter((_, at) => valid[at]);
 }
 
 function scopeOf(categories: Record<string, string>): Scope {

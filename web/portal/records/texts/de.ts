@@ -16,7 +16,7 @@ export default {
   "source.denied.representative": "Diese Unterlagen werden zurückgehalten. Nur die Person selbst und Sorgeberechtigte können sie lesen. Bitten Sie die Person um einen Link.",
   "source.denied.link": "Diese Unterlagen werden zurückgehalten, weil dieser Link nichts mehr öffnet.",
   "source.ended.clinician": "Ihr Zugriff ist beendet, weil die Einwilligung widerrufen wurde oder abgelaufen ist. Sie sehen nur noch die Einträge Ihrer Einrichtung.",
-  "source.ended.representative": "Ihr Zugriff ist beendet, weil Sie diese Person nicht mehr gesetzlich vertreten.",
+  "source.ended.representative": "Ihr Zugriff ist beendet, weil Ihre Vertretung geendet hat oder die Person den Zugriff gesperrt hat.",
   "source.ended.link": "Ihr Zugriff ist beendet, weil dieser Link zurückgezogen wurde oder abgelaufen ist.",
   "source.ended.sensitive": "Ihr Zugriff auf geschützte und sensible Unterlagen ist beendet. Solche Einträge anderer Einrichtungen wurden von dieser Seite entfernt.",
   "source.withheld.link": "Dieser Link zeigt nur die Arten von Unterlagen, die dafür ausgewählt wurden. Etwaige andere werden zurückgehalten.",

@@ -16,7 +16,7 @@ export default {
   "source.denied.representative": "These records are withheld. Only the patient and a guardian can read them. Ask the patient to send you a link.",
   "source.denied.link": "These records are withheld, because this link no longer opens anything.",
   "source.ended.clinician": "Your access has ended, because the consent was revoked or has expired. Only your institution's own records remain.",
-  "source.ended.representative": "Your access has ended, because you are no longer this person's guardian.",
+  "source.ended.representative": "Your access has ended, because your appointment as guardian is over or the patient has blocked access.",
   "source.ended.link": "Your access has ended, because this link was withdrawn or has expired.",
   "source.ended.sensitive": "Your access to restricted and sensitive records has ended. Those of other institutions have been removed from this page.",
   "source.withheld.link": "This link shows only the kinds of records that the patient chose. Any others are withheld.",
