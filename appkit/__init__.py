@@ -12,7 +12,7 @@ from consilium.runtime.lazy_exports import lazy_exports
 if TYPE_CHECKING:
     from consilium.appkit import demo_actors, plugins, staff_actions
     from consilium.appkit.active_items import Standing, standing as active_items_of
-    from consilium.appkit.cli import completion, local_times, naming, options, output, qr
+    from consilium.appkit.cli import completion, idempotency_table, local_times, naming, options, output, qr
     from consilium.appkit.cli.commands import group, lazy_group
     from consilium.appkit.cli.help_pages import folded
     from consilium.appkit.cli.idempotency import Keep, Once, Retyped
@@ -94,7 +94,7 @@ if TYPE_CHECKING:
     )
     from consilium.appkit.manifest import Application, Store
     from consilium.appkit.staff_actions import Act, Desk
-    from consilium.appkit.stores import StoreLocation
+    from consilium.appkit.stores import LazyStore, StoreLocation
     from consilium.config.loader import Config
     from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
     from consilium.runtime.files import (
@@ -137,6 +137,7 @@ __all__ = [
     "Funds",
     "Issue",
     "Keep",
+    "LazyStore",
     "Made",
     "MakeEarned",
     "Node",
@@ -178,6 +179,7 @@ __all__ = [
     "format_local_time",
     "group",
     "hexadecimal",
+    "idempotency_table",
     "identifier",
     "identity_id",
     "in_utf8",
@@ -229,6 +231,7 @@ __all__ = [
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
     "completion": ("names",),
     "demo_actors": ("acting_as", "patient", "practitioner", "temporary_stores", "visitor"),
+    "idempotency_table": ("declare", "files_in", "load_file"),
     "local_times": ("read", "written"),
     "naming": ("current",),
     "output": ("table",),

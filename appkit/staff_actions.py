@@ -13,20 +13,31 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from consilium.client.session import Session
 
+if TYPE_CHECKING:
+    from consilium.database import Database
+
 
 @dataclass(frozen=True, slots=True)
 class Desk:
-    """The context of a staff action: the institution's session, the logged-in user's id and the node's folder."""
+    """The context of a staff action.
+
+    Attributes:
+        session: The institution's session.
+        person: The id of the user who is logged in.
+        folder: The gateway's folder. Keep no state in it, because several gateways may serve one institution.
+        database: The institution's database, which a gateway always provides.
+    """
 
     session: Session
     person: bytes
     folder: Path
+    database: Database | None = None
 
 
 class Act(NamedTuple):

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import asyncio
+import threading
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.client.wallet import Wallet
@@ -15,7 +18,9 @@ from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
     from consilium.client.session import Session
-    from consilium.database import Database, StoreSchema
+    from consilium.database import Database, DatabaseTransaction, StoreSchema
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,3 +82,59 @@ class StoreLocation:
             with suppress(OSError):
                 self.path.rmdir()
         return database
+
+
+class LazyStore:
+    """A store whose database is opened on first use, and closed when this object is no longer referenced.
+
+    All methods raise Refused as `StoreLocation.open` does.
+
+    Args:
+        place: The store's location, or the open database of a staff action.
+        schema: The full name of the module that defines the store's `SCHEMA`.
+        legacy_folder: The folder in which an earlier release kept the store. The `files_in` function of the store's
+            legacy module selects the files to import from it, and all other files stay.
+    """
+
+    def __init__(
+        self, place: StoreLocation | Database, schema: str, legacy_folder: Path | None = None
+    ) -> None:
+        self._place = place
+        self._schema = schema
+        self._legacy_folder = legacy_folder
+        self._lock = threading.Lock()
+        self._database: Database | None = None
+
+    @property
+    def schema(self) -> StoreSchema:
+        """The store's declaration."""
+        schema: StoreSchema = import_module(self._schema).SCHEMA
+        return schema
+
+    def transact(self, work: Callable[[DatabaseTransaction], _T], *, write: bool = False) -> _T:
+        """Run a function in a transaction. This call blocks."""
+        database = self._open()
+        with database.write() if write else database.read() as transaction:
+            return work(transaction)
+
+    async def run(self, work: Callable[[DatabaseTransaction], _T], *, write: bool = False) -> _T:
+        """Run a function in a transaction, in the database's threads."""
+        database = await asyncio.to_thread(self._open) if self._database is None else self._database
+        return await database.run(self.transact, work, write=write)
+
+    def _open(self) -> Database:
+        with self._lock:
+            if self._database is None:
+                schema = self.schema
+                if isinstance(self._place, StoreLocation):
+                    self._database = self._place.open(schema, self._legacy_files(schema))
+                else:
+                    self._place.prepare(schema)
+                    self._database = self._place
+            return self._database
+
+    def _legacy_files(self, schema: StoreSchema) -> Iterable[Path] | None:
+        if schema.legacy is None or self._legacy_folder is None:
+            return None
+        files: Iterable[Path] = import_module(schema.legacy).files_in(self._legacy_folder)
+        return files

@@ -3,7 +3,7 @@
     retyped = Retyped(folder, report.when_told)
     done = await retyped.once(session, f"transfer {to.hex()} {amount}", lambda keep: client.transfer(…, keep=keep))
 
-The command's text is the idempotency key of an outbox entry in the folder. Repeating the command reports that entry's
+The command's text is the idempotency key of a stored outbox entry. Repeating the command reports that entry's
 outcome and submits nothing new. The key becomes free only after the result has been printed. `beside` is stored with
 the entry and returned on a repeat; use it for values that must not be lost, such as voucher codes.
 
@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
@@ -31,7 +31,13 @@ from consilium.client.transactions.outbox import Outbox, Outcome
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import TRANSACTION_BYTES_MAX
+from consilium.runtime.clock import wall_s
 from consilium.runtime.files import exclusive_folder_lock, read_bounded
+
+if TYPE_CHECKING:
+    from consilium.appkit.cli.idempotency_table import EntryRow
+    from consilium.appkit.stores import LazyStore
+    from consilium.database import DatabaseTransaction
 
 SENT, TOLD = ".sent", ".told"
 """File suffixes for an entry whose result has not been reported to the user, and one whose result has."""
@@ -42,7 +48,7 @@ RETYPED_MS: Final = 60 * 60_000
 
 
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An outbox entry on disk: the signed transaction and the values stored with it."""
+    """A stored outbox entry: the signed transaction and the values stored with it."""
 
     transaction: Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)]
     beside: Annotated[tuple[str, ...], msgspec.Meta(max_length=BESIDE_MAX)]
@@ -69,15 +75,22 @@ class _ConcurrentEntry(Exception):
 
 
 class Retyped:
-    """Runs commands idempotently, with outbox entries in a folder that is created on first use.
+    """Runs commands idempotently.
 
-    `when_told` registers a callback to run after the result has been shown to the user. By default, a result counts
-    as shown when `once` returns.
+    Args:
+        folder: Holds the outbox entries as files if there is no `store`. It is created on first use.
+        when_told: Registers a callback to run after the result has been shown to the user. By default, a result
+            counts as shown when `once` returns.
+        store: Holds the outbox entries in a database. Its schema must call `idempotency_table.declare`.
     """
 
     def __init__(
-        self, folder: Path, when_told: Callable[[Callable[[], None]], None] = lambda act: act()
+        self,
+        folder: Path,
+        when_told: Callable[[Callable[[], None]], None] = lambda act: act(),
+        store: LazyStore | None = None,
     ) -> None:
+        self._store = store
         self.folder = folder
         self._when_told = when_told
 
@@ -103,10 +116,14 @@ class Retyped:
             Refused: Any error of `perform`; the entry is kept if the outcome is unknown (`rpc.*`).
                 `cli.done_before` if the operation committed more than RETYPED_MS ago.
         """
-        path = self.folder / f"{hashlib.sha256(typed.encode()).hexdigest()[:32]}{SENT}"
-        store = _EntryFile(path, self._when_told)
+        digest = hashlib.sha256(typed.encode()).hexdigest()[:32]
+        store: _EntryFile | _DatabaseEntry
+        if self._store is None:
+            store = _EntryFile(self.folder / f"{digest}{SENT}", self._when_told)
+        else:
+            store = _DatabaseEntry(self._store, digest, self._when_told)
         outbox = Outbox[Kept](session, store)
-        kept = store.load()
+        kept = await store.load()
         while True:
             if kept is not None and (done := await _resume(outbox, store, kept)) is not None:
                 if done.time_ms + RETYPED_MS < session.clock_ms and not however_late:
@@ -127,19 +144,22 @@ class Retyped:
 
 @dataclass(frozen=True, slots=True)
 class _EntryFile:
-    """The outbox store of one idempotency key."""
+    """The outbox store of one idempotency key, in a file."""
 
     path: Path
     when_told: Callable[[Callable[[], None]], None]
 
-    def load(self) -> Kept | None:
+    async def load(self) -> Kept | None:
         """Return the entry, unless its result was reported before this command started."""
+        return self._load()
+
+    def _load(self) -> Kept | None:
         if self.path.exists():
-            return _read(self.path)
+            return read_entry(self.path)
         told = self.path.with_suffix(TOLD)
         with suppress(FileNotFoundError):
             if told.stat().st_mtime >= began_s():
-                return _read(told)
+                return read_entry(told)
         return None
 
     async def save(self, kept: Kept) -> None:
@@ -147,7 +167,7 @@ class _EntryFile:
         with exclusive_folder_lock(
             self.path.parent
         ):  # If two commands run at once, only one of them submits.
-            if (other := self.load()) is not None:
+            if (other := self._load()) is not None:
                 raise _ConcurrentEntry(other)
             write_over(self.path, msgspec.json.encode(kept), SECRET_MODE)
 
@@ -170,19 +190,67 @@ class _EntryFile:
                     old.unlink()
 
 
+@dataclass(frozen=True, slots=True)
+class _DatabaseEntry:
+    """The outbox store of one idempotency key, in a database. It behaves as `_EntryFile` does."""
+
+    store: LazyStore
+    digest: str
+    when_told: Callable[[Callable[[], None]], None]
+
+    async def load(self) -> Kept | None:
+        since_s = began_s()
+        return await self.store.run(lambda transaction: self._row(transaction).get(since_s))
+
+    async def save(self, kept: Kept) -> None:
+        since_s = began_s()
+
+        def save(transaction: DatabaseTransaction) -> None:
+            if (other := self._row(transaction).get(since_s)) is not None:
+                raise _ConcurrentEntry(other)
+            self._row(transaction).put(kept)
+
+        await self.store.run(save, write=True)
+
+    async def settle(self, kept: Kept, outcome: Outcome) -> None:
+        def delete(transaction: DatabaseTransaction) -> None:
+            if self._row(transaction).get() == kept:
+                self._row(transaction).delete()
+
+        if outcome == "committed":
+            self.when_told(partial(self.mark_reported, kept))
+        else:
+            await self.store.run(delete, write=True)
+
+    def mark_reported(self, kept: Kept) -> None:
+        def mark(transaction: DatabaseTransaction) -> None:
+            row = self._row(transaction)
+            if row.get() == kept:
+                row.put(kept, wall_s())
+            row.delete_reported_before(began_s() - RETYPED_MS / 1_000)
+
+        self.store.transact(mark, write=True)
+
+    def _row(self, transaction: DatabaseTransaction) -> EntryRow:
+        from consilium.appkit.cli.idempotency_table import EntryRow
+
+        return EntryRow(transaction, self.store.schema, self.digest)
+
+
 def _holds_entry(path: Path, kept: Kept) -> bool:
     """Return whether the file still holds this entry, and not one that another command has saved since."""
-    return path.exists() and _read(path) == kept
+    return path.exists() and read_entry(path) == kept
 
 
-def _read(path: Path) -> Kept:
+def read_entry(path: Path) -> Kept:
+    """Read an entry's file. Raises Refused `cli.bad_value` if it is malformed."""
     try:
         return msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
 
 
-async def _resume(outbox: Outbox[Kept], store: _EntryFile, kept: Kept) -> Committed | None:
+async def _resume(outbox: Outbox[Kept], store: _EntryFile | _DatabaseEntry, kept: Kept) -> Committed | None:
     """Resume an entry. An entry of another network belongs to another command, and must not block this one."""
     try:
         return await outbox.resume(kept)

@@ -10,31 +10,69 @@ from pathlib import Path
 
 import pytest
 
-from consilium.appkit.cli import idempotency, start_time
+from consilium.appkit import LazyStore
+from consilium.appkit.cli import idempotency, idempotency_table, start_time
 from consilium.appkit.cli.idempotency import Keep, Retyped
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id
 from consilium.contracts import registry
 from consilium.contracts.people import teams
+from consilium.database import StoreSchema
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, code_of, network
+from tests.databases import ENGINES
 
 
 def lost() -> Refused:
     return Refused("rpc.timeout", "nobody answered")
 
 
-def files(folder: Path) -> list[Path]:
-    return list(folder.iterdir())
+SCHEMA = StoreSchema("clerk")
+idempotency_table.declare(SCHEMA)
+(COMMANDS,) = SCHEMA.tables
+
+
+class Storage:
+    """Holds the entries in a folder, or in a database if one is given."""
+
+    def __init__(self, folder, database=None):
+        self.folder, self.store = folder, database and LazyStore(database, __name__)
+
+    def retyped(self, when_told=lambda act: act()):
+        return Retyped(self.folder, when_told, self.store)
+
+    def entries(self):
+        if self.store is None:
+            return list(self.folder.iterdir())
+        return self.store.transact(lambda transaction: transaction.execute(COMMANDS.select()).all())
+
+    def make_old(self):
+        if self.store is None:
+            os.utime(*self.entries(), (0, 0))
+        else:
+            self.store.transact(lambda one: one.execute(COMMANDS.update().values(reported_s=0)), write=True)
+
+
+@pytest.fixture(params=["folder", *ENGINES])
+def database_url(request):
+    if request.param != "postgresql":
+        return ""
+    return request.getfixturevalue("postgresql").new_database()
+
+
+@pytest.fixture
+def storage(request, database_url, tmp_path):
+    is_folder = request.node.callspec.params["database_url"] == "folder"
+    return Storage(tmp_path / "sent", None if is_folder else request.getfixturevalue("database"))
 
 
 class Clerk:
     """Forms a team, each time another one."""
 
-    def __init__(self, care: MemoryNetwork, folder: Path) -> None:
+    def __init__(self, care: MemoryNetwork, storage) -> None:
         self.care = care
         self.session: Session = care.north
-        self.retyped = Retyped(folder)
+        self.retyped = storage.retyped()
         self.formed: list[bytes] = []
 
     async def type(self, typed: str = "form a team", **options: bool) -> idempotency.Once:
@@ -59,9 +97,9 @@ def typed_now() -> Iterator[None]:
     start_time._BEGAN.set(None)
 
 
-async def test_what_nobody_was_shown_is_shown_however_late(tmp_path: Path) -> None:
+async def test_what_nobody_was_shown_is_shown_however_late(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         care.rpc.fail["wait"] = [lost()]
         await code_of(clerk.type())
         await care.pass_time(2 * idempotency.RETYPED_MS)
@@ -69,9 +107,9 @@ async def test_what_nobody_was_shown_is_shown_however_late(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("call", ["submit", "wait"])
-async def test_after_a_lost_answer_the_same_words_mean_the_same(tmp_path: Path, call: str) -> None:
+async def test_after_a_lost_answer_the_same_words_mean_the_same(storage, call: str) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path / "sent")
+        clerk = Clerk(care, storage)
         care.rpc.fail[call] = [lost()]
         assert await code_of(clerk.type()) == "rpc.timeout"
         again = await clerk.type()
@@ -81,28 +119,28 @@ async def test_after_a_lost_answer_the_same_words_mean_the_same(tmp_path: Path, 
         assert len(clerk.formed) == await clerk.standing() == 2
 
 
-async def test_other_words_mean_something_else(tmp_path: Path) -> None:
+async def test_other_words_mean_something_else(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         care.rpc.fail["wait"] = [lost()]
         await code_of(clerk.type("one"))
         assert not (await clerk.type("other")).is_again
         assert (await clerk.type("one")).is_again
 
 
-async def test_what_is_refused_is_forgotten(tmp_path: Path) -> None:
+async def test_what_is_refused_is_forgotten(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         clerk.session = care.session(care.petra)
         assert await code_of(clerk.type()) == await code_of(clerk.type()) != "ok"
         assert len(clerk.formed) == 2
-        assert files(tmp_path) == []
+        assert storage.entries() == []
 
 
 @pytest.mark.integration
-async def test_what_can_take_effect_no_more_is_done_anew(tmp_path: Path) -> None:
+async def test_what_can_take_effect_no_more_is_done_anew(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         care.rpc.fail["submit"] = [lost()]
         assert await code_of(clerk.type()) == "rpc.timeout"
         await care.pass_time(11 * 60_000)
@@ -110,11 +148,11 @@ async def test_what_can_take_effect_no_more_is_done_anew(tmp_path: Path) -> None
         assert await clerk.standing() == 1
 
 
-async def test_until_somebody_was_told_the_same_words_mean_the_same(tmp_path: Path) -> None:
+async def test_until_somebody_was_told_the_same_words_mean_the_same(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         told: list[Callable[[], None]] = []
-        clerk.retyped = Retyped(tmp_path, told.append)
+        clerk.retyped = storage.retyped(told.append)
         assert [(await clerk.type()).is_again for _ in range(3)] == [False, True, True]
         told.pop()()
         assert not (await clerk.type()).is_again
@@ -123,9 +161,9 @@ async def test_until_somebody_was_told_the_same_words_mean_the_same(tmp_path: Pa
 
 
 @pytest.mark.integration
-async def test_of_two_who_find_it_dead_one_does_it_anew(tmp_path: Path) -> None:
+async def test_of_two_who_find_it_dead_one_does_it_anew(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         care.rpc.fail["submit"] = [lost()]
         await code_of(clerk.type())
         await care.pass_time(11 * 60_000)
@@ -134,18 +172,18 @@ async def test_of_two_who_find_it_dead_one_does_it_anew(tmp_path: Path) -> None:
         assert await clerk.standing() == 1
 
 
-async def test_two_who_type_it_in_one_moment_do_it_once(tmp_path: Path) -> None:
+async def test_two_who_type_it_in_one_moment_do_it_once(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         found = await asyncio.gather(clerk.type(), clerk.type())
         assert sorted(one.is_again for one in found) == [False, True]
         assert await clerk.standing() == 1
 
 
-async def test_who_typed_before_the_answer_came_means_the_same(tmp_path: Path) -> None:
+async def test_who_typed_before_the_answer_came_means_the_same(storage) -> None:
     """The second command was loaded while the first one ended."""
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         start_time._BEGAN.set(time.time())
         await clerk.type()
         assert (await clerk.type()).is_again
@@ -153,9 +191,9 @@ async def test_who_typed_before_the_answer_came_means_the_same(tmp_path: Path) -
         assert not (await clerk.type()).is_again
 
 
-async def test_the_rent_of_last_month_is_not_this_month_s(tmp_path: Path) -> None:
+async def test_the_rent_of_last_month_is_not_this_month_s(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         care.rpc.fail["wait"] = [lost()]
         await code_of(clerk.type())
         await care.pass_time(2 * idempotency.RETYPED_MS)
@@ -163,22 +201,21 @@ async def test_the_rent_of_last_month_is_not_this_month_s(tmp_path: Path) -> Non
         assert not (await clerk.type()).is_again
 
 
-async def test_what_was_told_long_ago_is_thrown_away(tmp_path: Path) -> None:
+async def test_what_was_told_long_ago_is_thrown_away(storage) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, storage)
         await clerk.type("one")
-        (old,) = files(tmp_path)
-        os.utime(old, (0, 0))
+        storage.make_old()
         await clerk.type("other")
-        assert len(files(tmp_path)) == 1
+        assert len(storage.entries()) == 1
 
 
 async def test_a_file_that_is_none_is_named(tmp_path: Path) -> None:
     async with network() as care:
-        clerk = Clerk(care, tmp_path)
+        clerk = Clerk(care, Storage(tmp_path))
         care.rpc.fail["wait"] = [lost()]
         await code_of(clerk.type())
-        (kept,) = files(tmp_path)
+        (kept,) = Storage(tmp_path).entries()
         kept.write_text("{}")
         with pytest.raises(Refused, match=kept.name):
             await clerk.type()
