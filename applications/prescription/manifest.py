@@ -9,7 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("slips", "The prescription tokens that the institution holds."),),
+    stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     staff_actions="staff",
     portal="portal",
     demo="demo",

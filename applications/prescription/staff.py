@@ -6,7 +6,6 @@ Each action quotes the version number that the page showed, so a double click or
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Annotated, Any, Final
@@ -139,13 +138,8 @@ async def order(desk: Desk, asked: Order) -> Shown:
 async def held(desk: Desk, asked: Nothing) -> list[Waiting]:
     """List the prescriptions that this pharmacy holds, sorted by patient name."""
     here = await _counter(desk)
-    all_kept = await asyncio.to_thread(lambda: list(here.folder.each()))
-    own = here.session.identity.hex()
-    found = [
-        Waiting(kept.code, kept.seen)
-        for _, kept in all_kept
-        if kept.seen is not None and kept.seen.state == "claimed" and kept.seen.pharmacy == own
-    ]
+    claimed = await here.slips.held_by(here.session.identity)
+    found = [Waiting(kept.code, kept.seen) for kept in claimed if kept.seen is not None]
     return sorted(found, key=lambda one: (one.seen.patient, one.seen.medicine))[:HELD_MAX]
 
 
@@ -171,8 +165,7 @@ def _require_newest(found: SlipStatus, number: int) -> None:
 
 async def _shown(here: DispensingPoint, slip: View) -> Shown:
     found = await client.show(here.session, await client.look(here.session, slip))
-    seen = await here.seen(found)
-    here.folder.keep(slip, seen)
+    _, seen = await here.save(found)
     own, last = here.session.identity, found.state.last
     return Shown(
         slip=slip.code,

@@ -185,7 +185,7 @@ async def issue(
     Anyone who has the slip can collect the medicine. No node learns the medicine or the patient.
     """
     here = counter(session, chosen, report, slips)
-    before = None if replaces is None else here.folder.find(replaces)
+    before = None if replaces is None else await here.slips.find(replaces)
     skipped: list[fhir.Order] = []
     with with_error_origin(report):
         wanted = await orders.ordered(session, prescribed, doctor.label, until, country, skipped.append)
@@ -200,9 +200,9 @@ async def issue(
     for one in wanted:
         with with_error_origin(report, printout.answer(issued, skipped)):
             found = await here.issue(partial(_issue, session, doctor, one, before))
-        seen = await here.seen(found)
+        name, seen = await here.save(found)
         directions = display.directions_of(one.prescription)
-        issued.append(printout.IssuedSlip(found.slip, seen, here.folder.keep(found.slip, seen), directions))
+        issued.append(printout.IssuedSlip(found.slip, seen, name, directions))
     if print_to is not None:
         printout.write(print_to, issued, doctor.label)
     return printout.answer(issued, skipped)
@@ -403,7 +403,7 @@ async def transfer(
     """Transfer a prescription that you hold to another pharmacy. Send it the code that this command prints."""
     here = counter(session, chosen, report, slips)
     answer = await here.act(slip, lambda found, keep: client.transfer(session, found, to))
-    code = here.folder.find(slip).view.code
+    code = (await here.slips.find(slip)).view.code
     return Answer({**answer.value, "code": code}, f"{answer.shown}\nThe code for {to.hex()}: {code}")
 
 
@@ -555,7 +555,7 @@ async def allow(
     """Write a permit that lets one pharmacy claim your prescription. The pharmacy cannot pass it on."""
     here = counter(session, chosen, report, slips)
     with with_error_origin(report):
-        permit = await client.allow(session, require_whole(here.folder.find(slip)), pharmacy, until)
+        permit = await client.allow(session, require_whole(await here.slips.find(slip)), pharmacy, until)
     write_new(out, permits.write(permit), SECRET_MODE)
     told = f"{out}: send it to {pharmacy.hex()}, which can claim the prescription until {when(until)}"
     return Answer({"file": str(out), "pharmacy": pharmacy.hex(), "until_ms": until}, told)

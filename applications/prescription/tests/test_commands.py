@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from decimal import Decimal
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from consilium.appkit import StoreLocation
 from consilium.appkit.cli import signing
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.prescription import client
@@ -17,7 +19,8 @@ from consilium.applications.prescription.formats import orders, typed_orders as 
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.tests.test_client import Town, given
 from consilium.applications.prescription.tests.test_fhir import bundle, raw, request
-from consilium.applications.prescription.workflows.slip_store import SlipFolder
+from consilium.applications.prescription.workflows.slip_files import SlipFiles
+from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client import wallet as wallets
 from consilium.client.operations.records import records
 from consilium.client.session import Session
@@ -84,7 +87,9 @@ def test_a_doctor_prescribes_in_one_line_and_hands_out_a_page() -> None:
     assert (one["total"], one["unit"], one["says"]) == ("20", "capsule", "not collected")
     page = Path("slip.html").read_text()
     assert all(text in page for text in (SLIP.code, "20 capsules", "Amoxicillin 500 mg", "<svg"))
-    assert SlipFolder(Path("slips")).find(one["slip"]) == SLIP.view  # the practice cannot claim it
+    assert (
+        asyncio.run(SlipStore(StoreLocation(Path("slips"))).find(one["slip"])) == SLIP.view
+    )  # the practice cannot claim it
 
 
 @pytest.mark.parametrize(
@@ -179,14 +184,14 @@ def test_what_was_not_answered_is_given_once() -> None:
 
     async def broken_off(here: Town) -> None:
         async def keep(unfinished: Any) -> None:
-            await SlipFolder(Path("linden")).save(unfinished)
+            await SlipStore(StoreLocation(Path("linden"))).save(unfinished)
 
         await client.fill(here.linden, slips.Slip(SLIP.secret), given(1), keep=keep)
 
     there = node(issued, broken_off)
     done = there.run(app, "fill", "--slip", SLIP.code, "--amount", "20", *LINDEN)
     assert (done["given"], done["left"]) == ("20", "40")
-    assert SlipFolder(Path("linden")).unfinished(SLIP) is None
+    assert SlipFiles(Path("linden")).get(SLIP).kept.unfinished is None
 
 
 def test_a_pharmacy_that_let_go_still_knows_what_it_gave() -> None:
@@ -214,7 +219,7 @@ def test_the_patient_s_list_has_slips_and_chart_and_asks_a_table() -> None:
     Path("table.csv").write_text("first,second,severity,sentence\nAMX500,B01,serious,Bleeding.\n")
     there = node(issued, filled)
     there.run(app, "show", "--slip", SLIP.code, "--keep", "--slips", "ada")
-    assert SlipFolder(Path("ada")).find(SLIP.code[:4]) == SLIP
+    assert asyncio.run(SlipStore(StoreLocation(Path("ada"))).find(SLIP.code[:4])) == SLIP
     listed = there.run(app, "list", "--slips", "ada", "--chart", "chart", "--interactions", "table.csv")
     assert [one["medicine"] for one in listed["medicines"]] == ["Amoxicillin 500 mg", "Warfarin"]
     assert listed["interactions"][0]["severity"] == "serious"
@@ -222,8 +227,7 @@ def test_the_patient_s_list_has_slips_and_chart_and_asks_a_table() -> None:
 
 
 def test_a_practice_sees_what_was_fetched() -> None:
-    folder = SlipFolder(Path("slips"))
-    folder.keep(SLIP)
+    asyncio.run(SlipStore(StoreLocation(Path("slips"))).keep(SLIP))
     lee = wallet_of("lee").identity.hex()
     (one,) = node(issued, filled, released).run(app, "list", "--doctor", lee)["medicines"]
     assert one["says"] == "20 of 60 tablets dispensed"
@@ -301,8 +305,8 @@ def test_nobody_loses_a_slip_of_which_the_doctor_was_not_told(monkeypatch: pytes
         line.setattr(Session, "send", dead)
         refused = node().run(app, "issue", "--doctor", "lee.wallet", *AMOXICILLIN, status=3)
     assert refused["error"]["code"] == "rpc.timeout"
-    ((called, kept),) = SlipFolder(Path("slips")).each()
+    ((called, kept),) = SlipFiles(Path("slips")).each()
     assert kept.unfinished is not None
     found = node().run(app, "show", "--slip", called)
     assert (found["code"], found["says"]) == (SLIP.code, "not collected")
-    assert [one.unfinished for _, one in SlipFolder(Path("slips")).each()] == [None]
+    assert [one.unfinished for _, one in SlipFiles(Path("slips")).each()] == [None]

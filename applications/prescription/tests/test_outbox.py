@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from msgspec.structs import replace
 
@@ -14,7 +16,7 @@ from consilium.applications.prescription.operations import submission
 from consilium.applications.prescription.tests.test_client import WRITTEN, given, town
 from consilium.applications.prescription.workflows import prescribing
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
-from consilium.applications.prescription.workflows.slip_store import SlipFolder
+from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS
@@ -25,13 +27,13 @@ from tests.unit.client.faults import fail_over, lose_response
 class Pharmacy:
     """Dispenses 20 tablets each time, as a new dispense."""
 
-    def __init__(self, here, folder, code):
+    def __init__(self, here, database, code):
         self.session, self.code, self.attempts = here.linden, code, 0
-        self.folder = SlipFolder(folder)
+        self.slips = SlipStore(database)
 
     async def fill(self):
         self.attempts += 1
-        counter = DispensingPoint(self.session, self.folder, Report(as_json=True))
+        counter = DispensingPoint(self.session, self.slips, Report(as_json=True))
         dispenses = given(self.attempts)
         answer = await counter.act(
             self.code, lambda found, keep: client.fill(self.session, found, dispenses, keep=keep)
@@ -46,8 +48,8 @@ async def here():
 
 
 @pytest.fixture
-async def pharmacy(here, tmp_path):
-    return Pharmacy(here, tmp_path, (await here.issue()).slip.code)
+async def pharmacy(here, database):
+    return Pharmacy(here, database, (await here.issue()).slip.code)
 
 
 async def test_a_fill_is_not_repeated_after_a_failover(here, pharmacy):
@@ -67,30 +69,30 @@ async def test_a_fill_is_not_repeated_if_the_node_lacks_old_blocks(here, pharmac
 async def test_an_entry_of_a_newer_release_is_kept(here, pharmacy, monkeypatch):
     lose_response(here.care)
     await code_of(pharmacy.fill())
-    entry = pharmacy.folder.unfinished(slips.read(pharmacy.code))
+    entry = await pharmacy.slips.unfinished(slips.read(pharmacy.code))
     newer = replace(entry, version=entry.version + 1)
     with monkeypatch.context() as patch:
         patch.setattr(submission, "UNFINISHED_VERSION", newer.version)
-        await pharmacy.folder.save(newer)
+        await pharmacy.slips.save(newer)
     assert await code_of(pharmacy.fill()) == "codec.newer_version"
-    assert pharmacy.folder.unfinished(slips.read(pharmacy.code)) == newer
+    assert await pharmacy.slips.unfinished(slips.read(pharmacy.code)) == newer
 
 
-async def test_a_prescription_stays_in_the_folder_if_its_text_was_not_delivered(here, tmp_path):
-    counter = DispensingPoint(here.clinic, SlipFolder(tmp_path), Report(as_json=True))
+async def test_a_prescription_stays_saved_if_its_text_was_not_delivered(here, database):
+    counter = DispensingPoint(here.clinic, SlipStore(database), Report(as_json=True))
     here.care.rpc.fail["letters.leave"] = [Refused("identity.suspended")]
     with pytest.raises(client.Interrupted):
         await counter.issue(
             lambda keep: client.issue(here.clinic, here.doctor, WRITTEN, here.limits(), keep=keep)
         )
-    ((name, _),) = counter.folder.each()
+    ((name, _),) = await counter.slips.each()
     found, _ = await counter.show(name, whole=False)
     assert found.text.prescription == WRITTEN
 
 
-async def test_a_prescription_that_expired_unsent_leaves_no_file(here, tmp_path, monkeypatch):
+async def test_a_prescription_that_expired_unsent_is_deleted(here, database, monkeypatch):
     monkeypatch.setattr("consilium.client.session.UNDECIDED_S", 0.1)
-    counter = DispensingPoint(here.clinic, SlipFolder(tmp_path), Report(as_json=True))
+    counter = DispensingPoint(here.clinic, SlipStore(database), Report(as_json=True))
     lose_response(here.care, "submit")
     with pytest.raises(client.Interrupted) as interrupted:
         await counter.issue(
@@ -98,11 +100,11 @@ async def test_a_prescription_that_expired_unsent_leaves_no_file(here, tmp_path,
         )
     await here.care.pass_time(VALIDITY_MAX_MS + 1)
     assert await counter.resume(interrupted.value.unfinished.slip()) is None
-    assert list(counter.folder.each()) == []
+    assert await counter.slips.each() == []
 
 
-async def test_the_portal_delivers_the_text_when_the_doctor_retries(here, tmp_path):
-    desk = Desk(here.clinic, here.doctor.identity, tmp_path)
+async def test_the_portal_delivers_the_text_when_the_doctor_retries(here, database):
+    desk = Desk(here.clinic, here.doctor.identity, Path(), database)
     draft = await prescribing.draft(
         desk, prescribing.Ordered("Ada", "Ramipril 5 mg", "60 tablets", "Dr Lee", days=28)
     )

@@ -21,15 +21,15 @@ from consilium.testkit.memory.network import DAY_MS, later
 
 
 @asynccontextmanager
-async def counter(folder: Path) -> AsyncIterator[tuple[Town, Desk]]:
+async def counter(database) -> AsyncIterator[tuple[Town, Desk]]:
     async with town() as here:
         pharmacist = await network.staff(here.linden, "sam")
         await client.accredit(here.clinic, pharmacist.identity, "dispense", later(here.care, 365 * DAY_MS))
-        yield here, Desk(here.linden, pharmacist.identity, folder)
+        yield here, Desk(here.linden, pharmacist.identity, Path("absent"), database)
 
 
-async def test_a_part_is_given_once_and_the_rest_anywhere(tmp_path: Path) -> None:
-    async with counter(tmp_path) as (here, at):
+async def test_a_part_is_given_once_and_the_rest_anywhere(database) -> None:
+    async with counter(database) as (here, at):
         code = (await here.issue()).slip.code
         shown = await staff.look(at, staff.Look(f"consilium:slip/{code}"))
         assert (shown.seen.medicine, shown.seen.ready, shown.is_whole) == ("Amoxicillin 500 mg", "60", True)
@@ -48,8 +48,8 @@ async def test_a_part_is_given_once_and_the_rest_anywhere(tmp_path: Path) -> Non
         assert (whole.seen.state, whole.seen.left) == ("filled", "0")
 
 
-async def test_what_a_patient_orders_waits_until_it_is_fetched(tmp_path: Path) -> None:
-    async with counter(tmp_path) as (here, at):
+async def test_what_a_patient_orders_waits_until_it_is_fetched(database) -> None:
+    async with counter(database) as (here, at):
         paper = (await here.issue()).slip
         permit = await client.allow(here.harbour, paper, here.linden.identity, later(here.care, DAY_MS))  # type: ignore[arg-type]
         ordered = await staff.order(at, staff.Order(permits.write(permit).decode()))
@@ -60,19 +60,19 @@ async def test_what_a_patient_orders_waits_until_it_is_fetched(tmp_path: Path) -
         assert (released.is_held, await staff.held(at, staff.Nothing())) == (False, [])
 
 
-async def test_only_who_may_dispense_acts(tmp_path: Path) -> None:
-    async with counter(tmp_path) as (here, at):
+async def test_only_who_may_dispense_acts(database) -> None:
+    async with counter(database) as (here, at):
         cleaner = await network.staff(here.linden, "eve")
         code = (await here.issue()).slip.code
         with pytest.raises(Refused, match="not_accredited"):
-            await staff.look(Desk(at.session, cleaner.identity, tmp_path), staff.Look(code))
+            await staff.look(Desk(at.session, cleaner.identity, Path("absent"), database), staff.Look(code))
         with pytest.raises(Refused, match="bad_code"):  # never a file of this machine
             await staff.look(at, staff.Look(str(Path(__file__))))
 
 
-async def test_a_doctor_signs_what_was_written_here_once(tmp_path: Path) -> None:
+async def test_a_doctor_signs_what_was_written_here_once(database) -> None:
     async with town() as here:
-        at = Desk(here.clinic, here.doctor.identity, tmp_path)
+        at = Desk(here.clinic, here.doctor.identity, Path("absent"), database)
         asked = prescribing.Ordered("Ada", "Ramipril 5 mg", "60 tablets", "Dr Lee", days=28)
         draft = await prescribing.draft(at, asked)
         text = codec.decode(bytes.fromhex(draft.text), Text, 64 * 1024)

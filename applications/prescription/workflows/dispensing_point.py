@@ -16,7 +16,18 @@ from typing import Annotated, Any, Final
 import msgspec
 import typer
 
-from consilium.appkit import Answer, Desk, Node, Report, Signer, anybody, began_s, folder_of, option, options
+from consilium.appkit import (
+    Answer,
+    Desk,
+    Node,
+    Report,
+    Signer,
+    StoreLocation,
+    anybody,
+    began_s,
+    option,
+    options,
+)
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus, Unfinished
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
@@ -24,12 +35,12 @@ from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.operations.queries import known, read_note
 from consilium.applications.prescription.operations.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.workflows import status_text
-from consilium.applications.prescription.workflows.slip_store import SlipFolder
+from consilium.applications.prescription.workflows.slip_files import FOLDER
+from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.client import Outbox, RefusedByLedger, Session, Wallet
 from consilium.ledger.api import Refused
 
-FOLDER: Final = "slips"
 ELSEWHERE: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.WITH_A_PHARMACY.code})
 """The errors to which the holding pharmacy's name is added."""
 MOMENT_MS: Final = 60_000
@@ -44,8 +55,8 @@ Slips = Annotated[
     Path | None,
     option(
         "--slips DIR",
-        "The folder in which slips are saved.",
-        show_default="`slips` in the node's folder, or else in the current folder",
+        "Save slips as files in this folder.",
+        show_default="the institution's database, or without a node's folder, `slips`",
     ),
 ]
 
@@ -115,10 +126,10 @@ def prompt_for_slip(slip: SlipOption = None) -> str:
 
 @dataclass(frozen=True, slots=True)
 class DispensingPoint:
-    """A session, a folder of saved slips and an output channel for operating on prescriptions."""
+    """A session, the saved slips and an output channel for operating on prescriptions."""
 
     session: Session
-    folder: SlipFolder
+    slips: SlipStore
     report: Report
 
     async def give(self, typed: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]) -> Answer:
@@ -126,15 +137,14 @@ class DispensingPoint:
 
         Raises Refused `prescription.given_meanwhile`.
         """
-        known = self.folder.known(self.folder.find(typed), began_s())
+        known = await self.slips.known(await self.slips.find(typed), began_s())
 
         async def once(found: SlipStatus, keep: Keep) -> SlipStatus:
             state, time_ms = found.state, await self.session.tip_ms()
             gave_last = state.last is not None and state.last.pharmacy == self.session.identity
             is_newest = gave_last and state.reported is None and time_ms < state.acted_ms + MOMENT_MS
             if is_newest and found.number > known:
-                seen = await self.seen(found)
-                self.folder.keep(found.slip, seen)  # the user has now been warned, so a repeat is deliberate
+                _, seen = await self.save(found)  # the user has now been warned, so a repeat is deliberate
                 raise GIVEN_MEANWHILE(status_text.short_status(seen))
             return await perform(found, keep)
 
@@ -142,7 +152,7 @@ class DispensingPoint:
 
     async def act(self, typed: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]) -> Answer:
         """Run an operation on a slip, save its new state and describe it."""
-        slip = self.folder.find(typed)
+        slip = await self.slips.find(typed)
         with with_error_origin(self.report):
             done = await self.resume(slip)
             if done is None:
@@ -157,9 +167,9 @@ class DispensingPoint:
     async def issue(self, make: Callable[[Keep], Awaitable[SlipStatus]]) -> SlipStatus:
         """Issue a prescription. If the outcome is unknown, save the slip and tell the user how to check it."""
         try:
-            return await make(self.folder)
+            return await make(self.slips)
         except Interrupted as interrupted:
-            called = self.folder.keep(interrupted.unfinished.slip())
+            called = await self.slips.keep(interrupted.unfinished.slip())
             self.report.note(
                 "It is not yet known whether the transaction committed. Do not prescribe it again: "
                 f"`consilium prescription show --slip {called}` checks and shows the slip."
@@ -168,7 +178,7 @@ class DispensingPoint:
 
     async def show(self, typed: str, *, whole: bool) -> tuple[SlipStatus, Answer]:
         """Return a slip's content and status. With `whole`, save the full slip and not only its view."""
-        slip = self.folder.find(typed)
+        slip = await self.slips.find(typed)
         finished = await self.resume(slip)
         found = finished or await self.opened(await client.look(self.session, slip))
         answer = await self.answer(found, whole=whole)
@@ -179,16 +189,16 @@ class DispensingPoint:
 
     async def answer(self, found: SlipStatus, *, whole: bool = False) -> Answer:
         """Save a slip's current state and describe it."""
-        seen = await self.seen(found)
-        return Answer(
-            value(self.folder.keep(found.slip, seen, whole=whole), seen), status_text.describe_status(seen)
-        )
+        name, seen = await self.save(found, whole=whole)
+        return Answer(value(name, seen), status_text.describe_status(seen))
 
-    async def seen(self, found: SlipStatus) -> Seen:
-        """Summarise a slip's state for lists."""
+    async def save(self, found: SlipStatus, *, whole: bool = False) -> tuple[str, Seen]:
+        """Save a slip's current state, and return its local name and its summary for lists."""
         found = await self.opened(found)
-        time_ms, before = await self.session.tip_ms(), self.folder.seen(found.slip)
-        return status_text.seen(found, time_ms, before, await self._reported(found))
+        time_ms, before = await self.session.tip_ms(), await self.slips.seen(found.slip)
+        seen = status_text.seen(found, time_ms, before, await self._reported(found))
+        patient = () if found.text is None else found.text.prescription.patient
+        return await self.slips.keep(found.slip, seen, whole=whole, patient=patient), seen
 
     async def _reported(self, found: SlipStatus) -> Decimal:
         """Return the quantity that the pharmacy has reported as pending, or 0 if it is unavailable."""
@@ -218,7 +228,7 @@ class DispensingPoint:
         self, slip: View, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]
     ) -> SlipStatus:
         try:
-            return await with_current_state(self.session, slip, lambda found: perform(found, self.folder))
+            return await with_current_state(self.session, slip, lambda found: perform(found, self.slips))
         except Interrupted:
             self.report.note(
                 "It is not yet known whether the transaction committed. Repeat the same command: it takes "
@@ -234,7 +244,7 @@ class DispensingPoint:
 
     async def resume(self, slip: View) -> SlipStatus | None:
         """Resume the slip's outbox entry. Return None if there is no entry, or if its transaction had no effect."""
-        outbox, unfinished = Outbox[Unfinished](self.session, self.folder), self.folder.unfinished(slip)
+        outbox, unfinished = Outbox[Unfinished](self.session, self.slips), await self.slips.unfinished(slip)
         if unfinished is None or await outbox.resume(unfinished) is None:
             return None
         slip = unfinished.slip()  # The entry may hold the whole slip, even if the caller has only its view.
@@ -245,8 +255,8 @@ class DispensingPoint:
 
 
 def counter(session: Session, chosen: Node, report: Report, folder: Path | None) -> DispensingPoint:
-    """Create a command's context, using the `--slips` folder or the default one."""
-    return DispensingPoint(session, SlipFolder(folder or (folder_of(chosen) or Path()) / FOLDER), report)
+    """Create a command's context, using the `--slips` folder or else the institution's database."""
+    return DispensingPoint(session, SlipStore(StoreLocation.of(session, chosen, FOLDER, folder)), report)
 
 
 async def portal_dispensing_point(desk: Desk, task: contract.Task) -> DispensingPoint:
@@ -257,7 +267,8 @@ async def portal_dispensing_point(desk: Desk, task: contract.Task) -> Dispensing
     time_ms = await desk.session.tip_ms()
     if not await known(desk.session, {}).judge(lambda state: contract.may(state, desk.person, task, time_ms)):
         raise contract.NOT_ACCREDITED(f"{desk.person.hex()} to {task}")
-    return DispensingPoint(desk.session, SlipFolder(desk.folder / FOLDER), Report(as_json=True))
+    saved = SlipStore(desk.database or StoreLocation(desk.folder / FOLDER))
+    return DispensingPoint(desk.session, saved, Report(as_json=True))
 
 
 def value(called: str, seen: Seen) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from consilium.applications.prescription.formats import chart, interactions
 from consilium.applications.prescription.formats.interactions import InteractionReport
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, value
-from consilium.applications.prescription.workflows.slip_store import Kept
+from consilium.applications.prescription.workflows.slip_files import Kept
 from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.client import in_parts
 from consilium.ledger.api import Refused
@@ -57,11 +57,10 @@ async def of_slips(here: DispensingPoint, doctor: bytes | None = None) -> list[M
             if refusal.code != contract.UNKNOWN.code:
                 raise
             return called, None if kept.seen is None else _ended(kept.seen, time_ms)
-        seen = await here.seen(found)
-        here.folder.keep(found.slip, seen)
+        _, seen = await here.save(found)
         return called, seen
 
-    looked = await in_parts(here.folder.each(), lambda one: look(*one))
+    looked = await in_parts(await here.slips.each(), lambda one: look(*one))
     return [
         _of_slip(called, seen)
         for called, seen in looked
@@ -149,10 +148,10 @@ def _said(said: InteractionReport) -> str:
 
 
 async def clear(here: DispensingPoint) -> Answer:
-    """Remove slips that expired at least 30 days ago from the ledger. The local folder keeps their final state."""
+    """Remove slips that expired at least 30 days ago from the ledger. Their final state stays saved."""
     time_ms = await here.session.tip_ms()
     ended = []
-    for _, kept in here.folder.each():
+    for _, kept in await here.slips.each():
         if kept.seen is not None and time_ms >= kept.seen.until_ms + contract.KEPT_MS:
             try:
                 found = await client.look(here.session, kept.slip())

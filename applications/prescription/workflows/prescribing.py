@@ -100,7 +100,7 @@ async def issue(desk: Desk, asked: Signed) -> Issued:
         if refusal.code != contract.PLACE_TAKEN.code:
             raise
         found = await client.show(here.session, slip)
-    here.folder.keep(found.slip.view, await here.seen(found))
+    await here.save(found)
     return Issued(slip.code)
 
 

@@ -1,178 +1,217 @@
-"""A folder of saved slips, with one small file for each, named after the first characters of its code.
+"""Saved slips: an institution's in its database, and anybody else's in a folder.
 
-A patient saves the full slip, which can sign. An institution saves only the read-only view. The file also holds the
+A patient saves the full slip, which can sign. An institution saves only the read-only view. A saved slip also holds the
 outbox entry of an unconfirmed operation until it is resolved.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
-from consilium.appkit import read_bounded
+from consilium.appkit import LazyStore, StoreLocation, read_bounded
 from consilium.applications.prescription.client import Unfinished
 from consilium.applications.prescription.errors import BAD_CODE
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.workflows.slip_files import (
+    FILE_BYTES_MAX,
+    SUFFIX,
+    Kept,
+    Saved,
+    SlipFiles,
+    read_saved,
+)
 from consilium.applications.prescription.workflows.status_text import Seen
-from consilium.client import SECRET_MODE, Outcome, named_file, private_folder, write_over
+from consilium.client import Outcome, named_file
 from consilium.formats import secret_codes
 from consilium.ledger.api import Refused, codec
 
-SUFFIX: Final = ".slip"
-FILE_BYTES_MAX: Final = 1024 * 1024
-PHOTO_CHARS_MAX: Final = 100_000
-KEPT_MAX: Final = 100_000
+if TYPE_CHECKING:
+    from consilium.database import Database, DatabaseTransaction
 
-CALLED_GROUPS: Final = 2
-"""How many groups of a code form a file name. One is enough to type, but could collide in a large pharmacy."""
+SCHEMA_MODULE: Final = "consilium.applications.prescription.database.schema"
+PHOTO_CHARS_MAX: Final = 100_000
 
 _SHORT: Final = re.compile(r"[0-9A-Za-z]{4}(?:-[0-9A-Za-z]{4}){0,5}")
 _ALIKE: Final = str.maketrans("OIL", "011")
+_PATIENT_ID: Final = re.compile(r"(?:urn:consilium:person|Patient)\|([0-9a-f]{32})")
+
+_T = TypeVar("_T")
 
 
-class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The content of a slip's file. `number` is how many operations the slip had when it was last seen."""
+class SlipRecords(Protocol):
+    """The storage of saved slips: `SlipFiles` or `SlipTables`."""
 
-    code: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
-    number: Annotated[int, msgspec.Meta(ge=0)] = 0
-    seen: Seen | None = None
-    unfinished: bytes | None = None
+    def get(self, slip: View) -> Saved | None:
+        """Return a saved slip, or None."""
 
-    def slip(self) -> View:
-        """Return the slip, set to start look-ups at its last known name. Raises Refused `prescription.bad_code`."""
-        found = slips.read(self.code)
-        found.seen = self.number
-        return found
+    def put(self, slip: View, kept: Kept, patient: bytes | None = None) -> str:
+        """Save a slip, and return its local name. `patient` is the patient's id on the ledger, if it is known."""
+
+    def delete(self, slip: View) -> None:
+        """Delete a saved slip."""
+
+    def starting_with(self, letters: str) -> list[tuple[str, Kept]]:
+        """Return the slips whose local names start with these whole groups."""
+
+    def each(self) -> list[tuple[str, Kept]]:
+        """Return every saved slip, sorted by local name."""
+
+    def held_by(self, pharmacy: str) -> list[Kept]:
+        """Return the slips that the pharmacy with this hexadecimal id has claimed."""
 
 
-class SlipFolder:
-    """A folder of saved slips, which is created when the first one is saved."""
+class SlipStore:
+    """The saved slips in an open database or at a location. A location outside a node's folder is a folder of files.
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
-        self._found: dict[View, Path] = {}
+    All methods raise Refused `database.*` if the database fails, and `cli.bad_value` if a file is malformed.
+    """
 
-    def find(self, text: str) -> View:
+    def __init__(self, place: Database | StoreLocation) -> None:
+        self._path = place.path if isinstance(place, StoreLocation) else None
+        self._storage: SlipFiles | LazyStore
+        if isinstance(place, StoreLocation) and not place.is_in_node_folder:
+            self._storage = SlipFiles(place.path)
+        else:
+            self._storage = LazyStore(place, SCHEMA_MODULE, self._path)
+
+    async def find(self, text: str) -> View:
         """Resolve a code, a link, a file that contains either, or the first characters of a saved slip.
 
         Raises Refused `prescription.bad_code`, `cli.ambiguous`, `config.*`.
         """
-        try:
-            slip = slips.read(text)
-        except Refused as refusal:
-            named = self._named(text)
-            if named is None and _SHORT.fullmatch(text.strip()):
-                raise BAD_CODE(
-                    f"{refusal.detail}; and no slip in {self.path} starts with these characters"
-                ) from None
-            if named is None:
-                raise refusal from None
-            slip = _in_file(named)
-            if named.parent == self.path:
-                self._found[slip.view] = named
-        _, kept = self._place(slip)
-        slip.seen = max(slip.seen, kept.number if kept else 0)
-        return slip
 
-    def each(self) -> Iterator[tuple[str, Kept]]:
-        """Yield every saved slip with its local name. Raises Refused `cli.bad_value` if a file is malformed."""
-        for path in sorted(self.path.glob(f"*{SUFFIX}"))[:KEPT_MAX]:
-            yield path.stem, _read(path)
+        def find(records: SlipRecords) -> View:
+            try:
+                slip = slips.read(text)
+            except Refused as refusal:
+                slip = self._named(records, text, refusal)
+            saved = records.get(slip)
+            slip.seen = max(slip.seen, saved.kept.number if saved else 0)
+            return slip
 
-    def seen(self, slip: View) -> Seen | None:
+        return await self._run(find)
+
+    async def each(self) -> list[tuple[str, Kept]]:
+        """Return every saved slip with its local name."""
+        return await self._run(lambda records: records.each())
+
+    async def held_by(self, pharmacy: bytes) -> list[Kept]:
+        """Return the slips that a pharmacy had claimed when they were last seen."""
+        return await self._run(lambda records: records.held_by(pharmacy.hex()))
+
+    async def seen(self, slip: View) -> Seen | None:
         """Return a slip's last saved summary, or None."""
-        _, kept = self._place(slip)
-        return None if kept is None else kept.seen
+        saved = await self._get(slip)
+        return None if saved is None else saved.kept.seen
 
-    def known(self, slip: View, time_s: float) -> int:
-        """Return the slip's saved operation count as of `time_s`, or 0 if its file is missing or has changed since."""
-        path, kept = self._place(slip)
-        return 0 if kept is None or path.stat().st_mtime >= time_s else kept.number
+    async def known(self, slip: View, time_s: float) -> int:
+        """Return the slip's saved operation count as of `time_s`, or 0 if it is not saved or has changed since."""
+        saved = await self._get(slip)
+        return 0 if saved is None or saved.changed_s >= time_s else saved.kept.number
 
-    def unfinished(self, slip: View) -> Unfinished | None:
+    async def unfinished(self, slip: View) -> Unfinished | None:
         """Return the slip's pending outbox entry, or None."""
-        _, kept = self._place(slip)
-        if kept is None or kept.unfinished is None:
+        saved = await self._get(slip)
+        if saved is None or saved.kept.unfinished is None:
             return None
-        return codec.decode(kept.unfinished, Unfinished, FILE_BYTES_MAX)
+        return codec.decode(saved.kept.unfinished, Unfinished, FILE_BYTES_MAX)
 
-    def keep(self, slip: View, seen: Seen | None = None, *, whole: bool = False) -> str:
-        """Save a slip's summary and its view, or the full slip if `whole`. Return its local name."""
-        path, kept = self._place(slip)
-        code = slip.code if whole else slip.view.code
-        if kept is None:
-            return self._write(path, slip, Kept(code=code, seen=seen))
-        if isinstance(slips.read(kept.code), slips.Slip):
-            code = kept.code
-        return self._write(path, slip, replace(kept, code=code, seen=seen or kept.seen))
+    async def keep(
+        self, slip: View, seen: Seen | None = None, *, whole: bool = False, patient: Iterable[str] = ()
+    ) -> str:
+        """Save a slip's summary and its view, or the full slip if `whole`. Return its local name.
+
+        `patient` holds the prescription's names for its patient. If one is an id on the ledger, that patient's
+        erasure deletes the slip from the institution's database.
+        """
+        patient_id = next((bytes.fromhex(one[1]) for one in map(_PATIENT_ID.fullmatch, patient) if one), None)
+
+        def keep(records: SlipRecords) -> str:
+            kept = _kept(records, slip)
+            if whole and not isinstance(kept.slip(), slips.Slip):
+                kept = replace(kept, code=slip.code)
+            return records.put(slip, replace(kept, seen=seen or kept.seen), patient_id)
+
+        return await self._run(keep, write=True)
 
     async def save(self, unfinished: Unfinished) -> None:
-        """Store an outbox entry in its slip's file."""
-        slip = unfinished.slip()
-        path, kept = self._place(slip)
-        kept = kept or Kept(code=slip.view.code)
-        self._write(path, slip, replace(kept, unfinished=codec.encode(unfinished)))
+        """Store an outbox entry with its slip."""
+        slip, entry = unfinished.slip(), codec.encode(unfinished)
+        await self._run(
+            lambda records: records.put(slip, replace(_kept(records, slip), unfinished=entry)), write=True
+        )
 
     async def settle(self, unfinished: Unfinished, outcome: Outcome) -> None:
-        """Remove an outbox entry. If its transaction had no effect, delete a file that holds nothing else."""
+        """Remove an outbox entry. If its transaction had no effect, delete a saved slip that holds nothing else."""
         slip = unfinished.slip()
-        path, kept = self._place(slip)
-        if kept is None or kept.unfinished != codec.encode(unfinished):
-            return
-        if outcome != "committed" and kept.seen is None and kept.code == slip.view.code:
-            path.unlink()
-        else:
-            self._write(path, slip, replace(kept, unfinished=None))
 
-    def _write(self, path: Path, slip: View, kept: Kept) -> str:
-        private_folder(self.path)
-        raw = msgspec.json.encode(replace(kept, number=slip.seen))
-        write_over(path, msgspec.json.format(raw) + b"\n", SECRET_MODE)
-        self._found[slip.view] = path
-        return path.stem
+        def settle(records: SlipRecords) -> None:
+            kept = _kept(records, slip)
+            if kept.unfinished != codec.encode(unfinished):
+                return
+            if outcome != "committed" and kept.seen is None and kept.code == slip.view.code:
+                records.delete(slip)
+            else:
+                records.put(slip, replace(kept, unfinished=None))
 
-    def _place(self, slip: View) -> tuple[Path, Kept | None]:
-        """Return a slip's file path and content, using as many groups of its code as are needed for a unique name.
+        await self._run(settle, write=True)
 
-        An institution stores only the view, but names the file after the code on the patient's paper.
-        """
-        known = self._found.get(slip.view)
-        if known is not None and known.exists():
-            return known, _read(known)
-        groups = slip.code.split("-")
-        for count in range(CALLED_GROUPS, len(groups)):
-            path = self.path / f"{'-'.join(groups[:count])}{SUFFIX}"
-            if not path.exists():
-                return path, None
-            kept = _read(path)
-            if kept.slip().view == slip.view:
-                return path, kept
-        raise Refused("cli.unwritable", f"{self.path}: every file name for this slip is taken")
+    async def _get(self, slip: View) -> Saved | None:
+        return await self._run(lambda records: records.get(slip))
 
-    def _named(self, text: str) -> Path | None:
-        """Return the file that `text` names, or the saved slip whose name starts with it."""
-        given = named_file(text)
-        if given is not None:
-            return given
-        if not _SHORT.fullmatch(text.strip()):
-            return None
-        letters = text.strip().upper().translate(_ALIKE)
-        found = sorted(self.path.glob(f"{letters}*{SUFFIX}"))
+    async def _run(self, work: Callable[[SlipRecords], _T], *, write: bool = False) -> _T:
+        if isinstance(self._storage, SlipFiles):
+            return work(self._storage)
+
+        def in_tables(transaction: DatabaseTransaction) -> _T:
+            from consilium.applications.prescription.database.tables import SlipTables
+
+            return work(SlipTables(transaction))
+
+        return await self._storage.run(in_tables, write=write)
+
+    def _named(self, records: SlipRecords, text: str, not_a_code: Refused) -> View:
+        """Return the slip in the file that `text` names, or the saved slip whose name starts with it."""
+        file = named_file(text)
+        letters = (self._local_name(text) or text).strip()
+        found = (
+            records.starting_with(letters.upper().translate(_ALIKE)) if _SHORT.fullmatch(letters) else None
+        )
+        if file is not None:
+            return _in_file(file)
+        if found is None:
+            raise not_a_code from None
         if len(found) > 1:
-            raise Refused("cli.ambiguous", f"{text}: {', '.join(one.stem for one in found[:5])}")
-        return found[0] if found else None
+            raise Refused("cli.ambiguous", f"{text}: {', '.join(name for name, _ in found[:5])}") from None
+        if not found:
+            where = self._path if isinstance(self._storage, SlipFiles) else "the institution's database"
+            raise BAD_CODE(
+                f"{not_a_code.detail}; and no slip in {where} starts with these characters"
+            ) from None
+        return found[0][1].slip()
+
+    def _local_name(self, text: str) -> str | None:
+        """Return the name in a path such as `slips/NAME.slip`, which stands for a saved slip even without a file."""
+        path = Path(text)
+        return path.stem if path.suffix == SUFFIX and path.parent == self._path else None
+
+
+def _kept(records: SlipRecords, slip: View) -> Kept:
+    """Return what is saved of a slip, or else its view, with the slip's current operation count."""
+    saved = records.get(slip)
+    return replace(saved.kept if saved else Kept(code=slip.view.code), number=slip.seen)
 
 
 def _in_file(path: Path) -> View:
     """Read a slip from a saved slip file, or from any text that contains its code or link, such as OCR output."""
     if path.suffix == SUFFIX:
-        return _read(path).slip()
+        return read_saved(path).kept.slip()
     text = read_bounded(path, FILE_BYTES_MAX).decode("utf-8", "replace")[:PHOTO_CHARS_MAX]
     refusals = []
     for candidate in secret_codes.in_text(text):
@@ -183,10 +222,3 @@ def _in_file(path: Path) -> View:
     if refusals:
         raise refusals[0]
     raise BAD_CODE(f"{path}: it contains no code")
-
-
-def _read(path: Path) -> Kept:
-    try:
-        return msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Refused("cli.bad_value", f"{path}: {error}") from None

@@ -1,0 +1,28 @@
+"""The tables of an institution's saved slips.
+
+A slip is encrypted under its patient's key if the prescription names the patient's id on the ledger. Most name no such
+id, so that nobody can link them to a chart, and the institution's key encrypts those.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema("prescription", legacy="consilium.applications.prescription.database.legacy")
+SLIPS: Final = SCHEMA.table(
+    "slips",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the slip's view
+    patient_column(nullable=True),
+    sa.Column("holder", sa.LargeBinary, index=True),  # a keyed hash of the pharmacy that has claimed it
+    sa.Column("slip", sa.LargeBinary, nullable=False),
+)
+PREFIXES: Final = SCHEMA.table(
+    "prefixes",
+    sa.Column("prefix", sa.LargeBinary, primary_key=True),  # a keyed hash of the first group of a local name
+    sa.Column("key", sa.LargeBinary, primary_key=True, index=True),
+    patient_column(nullable=True),
+)

@@ -1,0 +1,148 @@
+"""Saved slips, in a folder and in the institution's database."""
+
+import time
+
+import pytest
+from msgspec.structs import replace
+
+from consilium.appkit import StoreLocation
+from consilium.applications.prescription.database.schema import SCHEMA
+from consilium.applications.prescription.database.tables import SlipTables
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.workflows.slip_files import Kept, SlipFiles
+from consilium.applications.prescription.workflows.slip_store import SlipStore
+from consilium.applications.prescription.workflows.status_text import Seen
+from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import code_of
+from tests.databases import leaked, store_location
+
+ADA, PHARMACY = b"Ada's ledger id.", b"the pharmacy's id"
+CLAIMED = Seen(
+    state="claimed",
+    clinic="00",
+    pharmacy=PHARMACY.hex(),
+    from_ms=0,
+    until_ms=1,
+    last_day="2031-05-17",
+    seen_ms=0,
+    medicine="Methadone",
+    patient="Lovelace",
+)
+
+
+@pytest.fixture(params=["folder", "database"])
+def location(request, database, tmp_path):
+    return (
+        StoreLocation(tmp_path / "slips") if request.param == "folder" else store_location(database, "slips")
+    )
+
+
+async def test_an_institution_saves_the_view_under_the_letters_on_the_paper(location):
+    store, slip = SlipStore(location), slips.new()
+    slip.seen = 3
+    called = await store.keep(slip)
+    assert called == slip.code[:9]
+    found = await SlipStore(location).find(called[:4].lower())
+    assert (found, found.seen) == (slip.view, 3)
+    found.seen = 4
+    assert await store.keep(found) == called
+    for text in (called, str(location.path / f"{called}.slip")):
+        again = SlipStore(location)
+        assert await again.keep(await again.find(text)) == called
+    assert await store.each() == [(called, Kept(code=slip.view.code, number=4))]
+
+
+async def test_only_its_owner_can_read_a_slips_file(tmp_path):
+    called = await SlipStore(StoreLocation(tmp_path)).keep(slips.new())
+    assert (tmp_path / f"{called}.slip").stat().st_mode & 0o777 == 0o600
+
+
+async def test_a_later_change_was_not_known(location):
+    store, slip = SlipStore(location), slips.new()
+    assert await store.known(slip, time.time()) == 0
+    slip.seen = 2
+    await store.keep(slip)
+    assert [await store.known(slip, time.time() + offset_s) for offset_s in (-600, 600)] == [0, 2]
+
+
+async def test_a_patient_saves_the_whole_slip_and_does_not_lose_it(location):
+    store, slip = SlipStore(location), slips.new()
+    called = await store.keep(slip, whole=True)
+    await store.keep(slip)
+    assert await store.find(called) == slip
+
+
+async def test_two_slips_that_begin_alike_are_kept_apart(location):
+    store, one = SlipStore(location), slips.Slip(b"\x80" + bytes(15))
+    twin, close = (slips.Slip(one.secret[:size] + b"\xff" * (16 - size)) for size in (3, 6))
+    assert [await store.keep(slip) for slip in (one, twin, close)] == [
+        one.code[:9],
+        twin.code[:9],
+        close.code[:14],
+    ]
+    assert await code_of(store.find(one.code[:4])) == "cli.ambiguous"
+    assert await store.find(twin.code[:9]) == twin.view
+
+
+async def test_the_text_of_a_photo_has_the_code_somewhere(tmp_path):
+    store, slip, photo = SlipStore(StoreLocation(tmp_path / "slips")), slips.new(), tmp_path / "photo.txt"
+    spoken = slip.code.lower().replace("-", " ").replace("0", "o")
+    for text in (
+        slip.code,
+        f"Amoxicillin 500 mg\nCODE {spoken}\nkeep it like money\n",
+        f"see {slip.link()} .",
+    ):
+        photo.write_text(text)
+        assert await store.find(str(photo)) == slip
+    photo.write_text("Nothing of the kind")
+    with pytest.raises(Refused, match="it contains no code"):
+        await store.find(str(photo))
+
+
+async def test_text_that_names_no_slip_is_rejected(location):
+    store = SlipStore(location)
+    for text in ("", "K7QM", "no such file", "x" * 5_000, "a\0b"):
+        assert await code_of(store.find(text)) == "prescription.bad_code"
+
+
+async def test_a_gateway_and_a_command_share_one_row_for_a_slip_and_its_view(database):
+    gateway, command, slip = SlipStore(database), SlipStore(store_location(database, "slips")), slips.new()
+    first = await gateway.keep(slip.view, CLAIMED)
+    assert [kept.seen for kept in await command.held_by(PHARMACY)] == [CLAIMED]
+    assert await command.keep(slip, replace(CLAIMED, state="filled")) == slip.code[:9]
+    assert (await gateway.held_by(PHARMACY), await gateway.find(first)) == ([], slip.view)
+    assert len(await gateway.each()) == 1
+
+
+async def test_slips_are_encrypted_and_erased_with_the_patient_whom_they_name(database):
+    store, named, anonymous = SlipStore(database), slips.new(), slips.new()
+    await store.keep(named)
+    await store.keep(named, CLAIMED, patient=("urn:mrn|7", f"Patient|{ADA.hex()}"))
+    await store.keep(named, CLAIMED)
+    called = await store.keep(anonymous, CLAIMED, patient=("urn:mrn|7",))
+    codes = [slip.code[:9].encode() for slip in (named, named.view, anonymous, anonymous.view)]
+    assert (
+        leaked(database, SCHEMA, ADA, named.view.secret, b"Methadone", b"Lovelace", b"2031-05", *codes) == []
+    )
+    assert database.erase(ADA, [SCHEMA]) == 2
+    assert [name for name, _ in await store.each()] == [called]
+
+
+async def test_an_earlier_folder_is_imported_with_every_name_and_outbox_entry(database):
+    folder, slip = database.folder / "slips", slips.new()
+    names = [
+        SlipFiles(folder).put(slip, Kept(code=slip.view.code, number=1, unfinished=b"older entry")),
+        SlipFiles(folder).put(
+            slip.view, Kept(code=slip.view.code, number=2, seen=CLAIMED, unfinished=b"newer")
+        ),
+    ]
+    (folder / "printout.html").write_text("the user's own file")
+    store = SlipStore(database)
+    assert [await store.find(name) for name in names] == [slip.view] * 2
+    ((name, kept),) = await store.each()
+    assert (name, kept.number, kept.seen, kept.unfinished) == (names[0], 2, CLAIMED, b"newer")
+    with database.write() as transaction:
+        SlipTables(transaction).put(slip, replace(kept, unfinished=None))
+        assert SlipTables(transaction).get(slip).kept.unfinished == b"older entry"
+    assert [one.name for one in folder.iterdir()] == ["printout.html"]
+    assert leaked(database, SCHEMA, b"Methadone", *(name.encode() for name in names)) == []

@@ -1,0 +1,120 @@
+"""A private folder of saved slips, with one small file for each, named after the first characters of its code."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from consilium.appkit import read_bounded
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.workflows.status_text import Seen
+from consilium.client import SECRET_MODE, private_folder, write_over
+from consilium.ledger.api import Refused
+
+FOLDER: Final = "slips"
+SUFFIX: Final = ".slip"
+FILE_BYTES_MAX: Final = 1024 * 1024
+KEPT_MAX: Final = 100_000
+
+CALLED_GROUPS: Final = 2
+"""How many groups of a code form a local name. One is enough to type, but could collide in a large pharmacy."""
+
+
+class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """What is saved of a slip. `number` is how many operations the slip had when it was last seen."""
+
+    code: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
+    number: Annotated[int, msgspec.Meta(ge=0)] = 0
+    seen: Seen | None = None
+    unfinished: bytes | None = None
+
+    def slip(self) -> View:
+        """Return the slip, set to start look-ups at its last known name. Raises Refused `prescription.bad_code`."""
+        found = slips.read(self.code)
+        found.seen = self.number
+        return found
+
+    @property
+    def holder(self) -> str | None:
+        """The hexadecimal id of the pharmacy that had claimed the slip when it was last seen, or None."""
+        return self.seen.pharmacy if self.seen is not None and self.seen.state == "claimed" else None
+
+
+class Saved(NamedTuple):
+    """A saved slip with its local name, and the time of its last change in Unix seconds."""
+
+    name: str
+    kept: Kept
+    changed_s: float
+
+
+class SlipFiles:
+    """A folder of slips, which is created when the first one is saved. It implements `slip_store.SlipRecords`.
+
+    All methods raise Refused `cli.bad_value` if a file is malformed.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._found: dict[View, Path] = {}
+
+    def get(self, slip: View) -> Saved | None:
+        """Return a saved slip, or None."""
+        path = self._place(slip)
+        return read_saved(path) if path.exists() else None
+
+    def put(self, slip: View, kept: Kept, patient: bytes | None = None) -> str:
+        """Save a slip, and return its local name."""
+        path = self._place(slip)
+        private_folder(self._path)
+        write_over(path, msgspec.json.format(msgspec.json.encode(kept)) + b"\n", SECRET_MODE)
+        self._found[slip.view] = path
+        return path.stem
+
+    def delete(self, slip: View) -> None:
+        """Delete a saved slip."""
+        self._place(slip).unlink()
+
+    def starting_with(self, letters: str) -> list[tuple[str, Kept]]:
+        """Return the slips whose local names start with these letters."""
+        paths = sorted(self._path.glob(f"{letters}*{SUFFIX}"))[:KEPT_MAX]
+        found = [(path.stem, read_saved(path).kept) for path in paths]
+        self._found.update((kept.slip().view, path) for path, (_, kept) in zip(paths, found, strict=True))
+        return found
+
+    def each(self) -> list[tuple[str, Kept]]:
+        """Return every saved slip, sorted by local name."""
+        return self.starting_with("")
+
+    def held_by(self, pharmacy: str) -> list[Kept]:
+        """Return the slips that a pharmacy has claimed."""
+        return [kept for _, kept in self.each() if kept.holder == pharmacy]
+
+    def _place(self, slip: View) -> Path:
+        """Return the path of a slip's file. A file that holds only the view may be named after the paper's code."""
+        known = self._found.get(slip.view)
+        if known is not None and known.exists():
+            return known
+        for name in local_names(slip):
+            path = self._path / f"{name}{SUFFIX}"
+            if not path.exists() or read_saved(path).kept.slip().view == slip.view:
+                return path
+        raise Refused("cli.unwritable", f"{self._path}: every file name for this slip is taken")
+
+
+def local_names(slip: View) -> list[str]:
+    """Return the prefixes of a slip's code that can serve as its local name, shortest first."""
+    groups = slip.code.split("-")
+    return ["-".join(groups[:count]) for count in range(CALLED_GROUPS, len(groups))]
+
+
+def read_saved(path: Path) -> Saved:
+    """Read a slip's file. Raises Refused `cli.bad_value` or `config.*`."""
+    try:
+        kept = msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Refused("cli.bad_value", f"{path}: {error}") from None
+    return Saved(path.stem, kept, path.stat().st_mtime)
