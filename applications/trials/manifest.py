@@ -9,7 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("trials", "A site's participants and trial data, unencrypted."),),
+    stores=(Store("trials", "A site's participants and trial data.", schema="database.schema"),),
     portal="portal",
     demo="demo",
 )

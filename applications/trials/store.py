@@ -1,31 +1,37 @@
-"""A site's append-only log of its participants and trial data, in one unencrypted file.
+"""A site's append-only log of one trial's participants and data, in the institution's database.
 
-    async with Book(path) as book:
+    async with SiteLog(node_folder / "trials" / f"{trial.hex()}.book") as book:
         await book.add(entry)
 
-The ledger has only keys and hashes, and this file links them to people, so protect it and back it up like a chart.
-Each line is synced to disk before it is relied on. A last line truncated by a crash is dropped.
+The ledger has only keys and hashes, and this log links them to people. Each change is durable before it is relied on.
 """
 
 from __future__ import annotations
 
 import asyncio
-import fcntl
-import os
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
-from types import TracebackType
-from typing import IO, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
-from consilium.appkit import LOCAL_WAIT, SECRET_MODE
+from consilium.appkit import StoreLocation
 from consilium.applications.trials.errors import BAD_BOOK
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.private_data import Entry, require_text
-from consilium.ledger.api import Refused, codec
+from consilium.ledger.api import Refused
 
-SITE_LOG_BYTES_MAX: Final = 256 * 1024 * 1024
+if TYPE_CHECKING:  # Commands without a database also import this module, and must not load SQLAlchemy.
+    from consilium.applications.trials.database.tables import LogTables
+    from consilium.database import Database
+
+FOLDER: Final = "trials"
+SUFFIX: Final = ".book"
+"""A trial's default log has the path `FOLDER/<trial's id>SUFFIX`, where an earlier release kept a file."""
 NAME_CHARS_MAX: Final = 200
+LOCK_TIMEOUT_S: Final = 5.0
 
 
 class Person(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,43 +59,49 @@ class Asked(msgspec.Struct, frozen=True):
     people: list[bytes]
 
 
-class _Line(msgspec.Struct, frozen=True, omit_defaults=True):
-    person: Person | None = None
-    entry: bytes | None = None
-    batch: Batch | None = None
-    asked: Asked | None = None
-
-
 class SiteLog:
-    """A site's open log file and its contents.
+    """A site's open log and its contents. Only one process at a time has a log open.
 
     `people` is keyed by id and `batches` by number. `entries` and `asked` (invitations) are in order. `standing`
-    has the current entry for each participant and item.
+    has the current entry for each participant and item. All methods raise Refused `database.*` if the database fails.
+
+    Args:
+        path: A path in a node's folder, or in its `trials` folder, names a log in the institution's database. Any
+            other path gets a separate database. An earlier release's file at the path is imported.
     """
 
-    def __init__(self, path: Path) -> None:
-        self.path: Final = path
+    def __init__(self, path: Path | StoreLocation) -> None:
+        self._location: Final = StoreLocation(path) if isinstance(path, Path) else path
+        self.path: Final = self._location.path
         self.people: Final[dict[bytes, Person]] = {}
         self.entries: Final[list[Entry]] = []
         self.standing: Final[dict[tuple[bytes, str], Entry]] = {}
         self.batches: Final[dict[int, Batch]] = {}
         self.asked: Final[list[Asked]] = []
         self._called: Final[dict[str, Person]] = {}
-        self._file: IO[bytes] | None = None
+        self._database: Database | None = None
+        self._key = b""
+        self._held = AsyncExitStack()
         self._writing: Final = asyncio.Lock()
 
     async def __aenter__(self) -> SiteLog:
-        """Open, lock and load the log. Raises `trials.bad_book` if it is in use or damaged."""
-        if await LOCAL_WAIT.poll(lambda: asyncio.to_thread(self._open)):
-            return self
-        raise BAD_BOOK(f"another process is writing to {self.path}")
+        """Open, lock and load the log. Raises `trials.bad_book` if it is in use or its folder does not exist."""
+        async with AsyncExitStack() as held:
+            database = await asyncio.to_thread(self._open)
+            held.push_async_callback(asyncio.to_thread, database.close)
+            try:
+                await held.enter_async_context(database.exclusive(f"trial-{self._key.hex()}", LOCK_TIMEOUT_S))
+            except Refused as refusal:
+                if refusal.code != "database.locked":
+                    raise
+                raise BAD_BOOK(f"another process is writing to {self.path}") from None
+            await asyncio.to_thread(self._load, database)
+            self._database, self._held = database, held.pop_all()
+        return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if self._file is not None:
-            self._file.close()
-            self._file = None
+    async def __aexit__(self, *_: object) -> None:
+        self._database = None
+        await self._held.aclose()
 
     def person(self, name: str) -> Person | None:
         """Return the participant with this name, or the latest one if an interrupted consent was restarted."""
@@ -98,67 +110,62 @@ class SiteLog:
     async def know(self, person: Person) -> None:
         """Add or update a participant. Raises `trials.bad_text` if the name is invalid."""
         require_text("the name", person.name, NAME_CHARS_MAX)
-        await self._write(_Line(person=person))
-        self._meet(person)
+        async with self._writing:
+            await asyncio.to_thread(self._write, lambda tables: tables.add_person(person))
+            self._meet(person)
 
     async def add(self, entry: Entry) -> None:
         """Append a value or correction. Raises `trials.bad_text`, or the errors of `audit_trail.require_next`."""
         audit_trail.require_texts(entry)
         async with self._writing:
             audit_trail.require_next(self.entries, entry)
-            await asyncio.to_thread(self._append, _Line(entry=codec.encode(entry)))
+            await asyncio.to_thread(self._write, lambda tables: tables.add_entry(entry))
             self._stand(entry)
 
     async def keep(self, batch: Batch) -> None:
         """Save a batch before it is submitted."""
-        await self._write(_Line(batch=batch))
-        self.batches[batch.number] = batch
+        async with self._writing:
+            await asyncio.to_thread(self._write, lambda tables: tables.put_batch(batch))
+            self.batches[batch.number] = batch
 
     async def ask(self, asked: Asked) -> None:
         """Save an invitation before it is sent."""
-        await self._write(_Line(asked=asked))
-        self.asked.append(asked)
-
-    async def _write(self, line: _Line) -> None:
         async with self._writing:
-            await asyncio.to_thread(self._append, line)
+            await asyncio.to_thread(self._write, lambda tables: tables.add_invitation(asked))
+            self.asked.append(asked)
 
-    def _append(self, line: _Line) -> None:
-        if self._file is None:
+    def _open(self) -> Database:
+        from consilium.applications.trials.database.schema import SCHEMA
+        from consilium.applications.trials.database.tables import log_key
+
+        location = replace(self._location, path=self.path.parent)
+        if location.path.name != FOLDER or not location.is_in_node_folder:
+            location = self._location
+            if not self.path.name or not self.path.parent.is_dir():
+                raise BAD_BOOK(f"{self.path}: it is not a file name in an existing folder")
+        database = location.open(SCHEMA, [self.path])
+        self._key = log_key(database, self.path)
+        return database
+
+    def _load(self, database: Database) -> None:
+        from consilium.applications.trials.database.tables import LogTables
+
+        with database.read() as transaction:
+            tables = LogTables(transaction, self._key)
+            for person in tables.people():
+                self._meet(person)
+            for entry in tables.entries():
+                self._stand(entry)
+            self.batches.update((batch.number, batch) for batch in tables.batches())
+            self.asked.extend(tables.invitations())
+
+    def _write(self, change: Callable[[LogTables], None]) -> None:
+        from consilium.applications.trials.database.tables import LogTables
+
+        if self._database is None:
             raise BAD_BOOK(f"{self.path} is closed")
-        try:
-            self._file.write(msgspec.json.encode(line) + b"\n")
-            self._file.flush()
-            os.fsync(self._file.fileno())
-        except OSError as error:
-            raise BAD_BOOK(f"{self.path}: {error.strerror}") from None
-
-    def _open(self) -> bool:
-        try:
-            descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT, SECRET_MODE)
-            file = os.fdopen(descriptor, "r+b")
-        except OSError as error:
-            raise BAD_BOOK(f"{self.path}: {error.strerror}") from None
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            file.close()
-            return False
-        raw = file.read(SITE_LOG_BYTES_MAX + 1)
-        if len(raw) > SITE_LOG_BYTES_MAX:
-            file.close()
-            raise BAD_BOOK(f"{self.path} has more than {SITE_LOG_BYTES_MAX} bytes")
-        whole = raw.rfind(b"\n") + 1
-        for number, line in enumerate(raw[:whole].splitlines(), start=1):
-            try:
-                self._take(msgspec.json.decode(line, type=_Line))
-            except (msgspec.DecodeError, Refused, ValueError):
-                file.close()
-                raise BAD_BOOK(f"{self.path}, line {number}") from None
-        file.truncate(whole)
-        file.seek(whole)
-        self._file = file
-        return True
+        with self._database.write() as transaction:
+            change(LogTables(transaction, self._key))
 
     def _meet(self, person: Person) -> None:
         self.people[person.participant] = self._called[person.name.strip().casefold()] = person
@@ -166,13 +173,3 @@ class SiteLog:
     def _stand(self, entry: Entry) -> None:
         self.entries.append(entry)
         self.standing[entry.participant, entry.what] = entry
-
-    def _take(self, line: _Line) -> None:
-        if line.person is not None:
-            self._meet(line.person)
-        if line.entry is not None:
-            self._stand(codec.decode(line.entry, Entry, SITE_LOG_BYTES_MAX))
-        if line.batch is not None:
-            self.batches[line.batch.number] = line.batch
-        if line.asked is not None:
-            self.asked.append(line.asked)

@@ -7,17 +7,15 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit import Node, argument, folder_of, identifier, option
+from consilium.appkit import Node, StoreLocation, argument, identifier, option
 from consilium.applications.trials.contract.trial import UNKNOWN
 from consilium.applications.trials.operations import national_identifiers
 from consilium.applications.trials.operations.national_identifiers import Tagger
-from consilium.applications.trials.store import SiteLog
+from consilium.applications.trials.store import FOLDER, SUFFIX, SiteLog
 from consilium.client import Session, patients, private_folder, read_given
 from consilium.formats import OfficialNumber, as_utf8, official_number
 from consilium.ledger.api import Refused
 
-FOLDER: Final = "trials"
-"""The folder for site logs, within a node's folder."""
 NUMBER_BYTES_MAX: Final = 1_000
 
 TrialArgument = Annotated[bytes, argument("TRIAL", "The trial's id.", parser=identifier("a trial's id"))]
@@ -30,8 +28,8 @@ BookOption = Annotated[
     Path | None,
     option(
         "--book FILE",
-        "The site's log of participants and trial data. Protect it like a medical record.",
-        show_default="in the node's folder",
+        "Keep the site's log of participants and trial data in a separate database, in the folder FILE.database.",
+        show_default="the institution's database",
     ),
 ]
 FormOption = Annotated[
@@ -47,13 +45,12 @@ Text = Annotated[Path, argument("FILE", "The file.")]
 Reason = Annotated[str, option("--reason TEXT", "Why.")]
 
 
-def book_of(chosen: Node, trial: bytes, path: Path | None) -> SiteLog:
-    """Return the site log at `path`, or else the trial's default log in the node's folder."""
-    if path is None:
-        folder = (folder_of(chosen) or Path()) / FOLDER
-        private_folder(folder)
-        path = folder / f"{trial.hex()}.book"
-    return SiteLog(path)
+def book_of(session: Session, chosen: Node, trial: bytes, path: Path | None) -> SiteLog:
+    """Return the site log at `path`, or else the trial's default log in the institution's database."""
+    folder = StoreLocation.of(session, chosen, FOLDER)
+    if path is None and not folder.is_in_node_folder:
+        private_folder(folder.path)
+    return SiteLog(StoreLocation.of(session, chosen, f"{FOLDER}/{trial.hex()}{SUFFIX}", path))
 
 
 def participant_id(book: SiteLog, text: str) -> bytes:

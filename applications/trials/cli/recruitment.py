@@ -90,7 +90,7 @@ async def invite(
     No other institution learns who they are or how many there are.
     """
     trial = (await recruiting.call_of(session, call)).trial
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         asked = await client.invite(session, call, patients_in(charts), book)
     return Answer({"asked": asked}, f"patients invited: {asked}")
 

@@ -109,7 +109,7 @@ async def consent(
 
     They receive a participant code with which they can sign a newer form, or leave, from anywhere.
     """
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         course, now_ms = (await queries.look(session, trial)).course, await session.tip_ms()
         form = queries.form_to_sign(course, form, now_ms)
         if of_age is not None and of_age <= now_ms:
@@ -158,7 +158,7 @@ async def enrol(
     Custodians jointly compute a tag of the national identifier, which detects a duplicate enrolment in this or an
     excluding trial. No match means only *not known to be enrolled*.
     """
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         participant = parsers.participant_id(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
     async with parsers.tagging(session, number, [find(one) for one in custodian or ()]) as tag:
@@ -189,7 +189,7 @@ async def randomise(
 
     The unblinded statistician then sends the arm to the pharmacy.
     """
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         participant = parsers.participant_id(book, who)
         data_entry.require_own_consent(book, participant, await session.tip_ms())
     done = await client.randomise(session, participant, stratum)
@@ -205,7 +205,7 @@ async def people(
 ) -> Answer:
     """List your site's participants with their ids and any deadline to sign a newer consent form."""
     course = (await queries.look(session, trial)).course
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         names = {who: one.name for who, one in book.people.items()}
     found = await session.states(PARTICIPANTS, list(names)) if names else []
     known = [(who, names[who], one) for who, one in zip(names, found, strict=True) if one is not None]
@@ -218,7 +218,7 @@ async def discharge(
     session: Session, chosen: Node, trial: TrialArgument, who: PersonArgument, book_file: BookOption = None
 ) -> Answer:
     """Withdraw a participant on the site's initiative. Data that is already recorded is kept."""
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         participant = parsers.participant_id(book, who)
     done = await client.discharge(session, participant)
     return Answer({"participant": participant.hex(), **committed(done)}, f"{who} is withdrawn from the trial")
@@ -241,7 +241,7 @@ async def enter(
     book_file: BookOption = None,
 ) -> Answer:
     """Write a value to the site's log. Use `record` to submit new entries to the ledger."""
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         entry = await data_entry.enter(
             session, book, parsers.participant_id(book, who), what, value, by=by, signer=signer
         )
@@ -269,7 +269,7 @@ async def correct(
     book_file: BookOption = None,
 ) -> Answer:
     """Correct an entry. The earlier value stays readable, with who corrected it, when and why."""
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         entry = await data_entry.correct(session, book, number, value, by=by, reason=reason, signer=signer)
     return Answer(
         {"entry": entry.number, "of": number, "value": value}, f"entry {entry.number} corrects {number}"
@@ -292,7 +292,7 @@ async def grown(
     It is stored only in the site's log, so that no ledger date reveals a birthday. Their new code becomes valid on
     the ledger after `hand-over`.
     """
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         own = await data_entry.grown(session, book, parsers.participant_id(book, who), by=by, form=form)
     return Answer(
         {"code": own.code}, f"{who} has consented in person. Their own participant code: {own.code}"
@@ -312,7 +312,7 @@ async def hand_over(
 
     Do this for all of them together on the first day of a quarter.
     """
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         for one in who:
             await client.consent(session, data_entry.own_consent(book, parsers.participant_id(book, one)))
     return Answer({"handed_over": len(who)}, f"{len(who)} participants now use their own codes")
@@ -327,7 +327,7 @@ async def record(
 
     Run it once a day. No entry is submitted twice.
     """
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         done = await client.record(session, trial, book)
         count = len(book.entries)
     return Answer({"entries": count, "batches": len(done)}, f"all {count} entries are submitted")
@@ -356,7 +356,7 @@ async def import_(
         items = await asyncio.to_thread(spreadsheet.read, raw)
     else:
         items = list((await asyncio.to_thread(odm.read, raw)).items)
-    async with parsers.book_of(chosen, trial, book_file) as book:
+    async with parsers.book_of(session, chosen, trial, book_file) as book:
         taken = await data_import.take(session, book, items)
     return output.taken(taken)
 

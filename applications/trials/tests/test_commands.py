@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -69,7 +70,7 @@ def test_who_lost_their_slip_gets_another() -> None:
     typed = ("consent", trial.hex(), "p01", "--book", "site.book")
     refused = Site(prepare).run(site.app, *typed, status=1)
     assert refused["error"]["code"] == "trials.name_taken"
-    Path("site.book").unlink()
+    shutil.rmtree("site.book.database")
     made = Site(prepare).run(site.app, *typed, "--lost")
     assert participant_key.read(made["code"]).participant.hex() != made["participant"]
 
@@ -90,7 +91,7 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
         await client.submit(care.north, trial, "form", b"I know of the new risk.")
         await client.approve(care.south, trial, "form", 2)
         await client.enforce(care.north, trial, 2, again_by_ms=later(care))
-        (tmp_path / "site.book").unlink(missing_ok=True)
+        shutil.rmtree(tmp_path / "site.book.database", ignore_errors=True)
         async with SiteLog(tmp_path / "site.book") as book:
             await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
 

@@ -1,0 +1,1 @@
+"""The sites' logs in the institution's database: their tables, their queries and the import of earlier files."""

@@ -1,0 +1,106 @@
+"""The queries of a site's log."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TypeVar
+
+import sqlalchemy as sa
+
+from consilium.appkit import StoreLocation
+from consilium.applications.trials.database.schema import (
+    BATCHES,
+    ENTRIES,
+    INVITATIONS,
+    PEOPLE,
+    RECIPIENTS,
+    SCHEMA,
+)
+from consilium.applications.trials.errors import BAD_BOOK
+from consilium.applications.trials.model.private_data import Entry
+from consilium.applications.trials.store import FOLDER, Asked, Batch, Person
+from consilium.database import Database, DatabaseTransaction, PatientRef
+
+_T = TypeVar("_T")
+
+
+def log_key(database: Database, path: Path) -> bytes:
+    """Return the key of the log that a path stands for. A separate database has one log, whatever its path."""
+    if database.config is None:
+        return database.lookup("trials.log")
+    folder = "" if StoreLocation(path).is_in_node_folder else FOLDER
+    return database.lookup("trials.log", folder, path.name)
+
+
+class LogTables:
+    """One log within one transaction."""
+
+    def __init__(self, transaction: DatabaseTransaction, log: bytes) -> None:
+        self._transaction = transaction
+        self._database = transaction.database
+        self._log = log
+
+    def is_empty(self) -> bool:
+        """Return whether the log has no rows."""
+        queries = (
+            sa.select(table.c.number).where(table.c.log == self._log).limit(1) for table in SCHEMA.tables
+        )
+        return all(self._transaction.execute(query).first() is None for query in queries)
+
+    def add_person(self, person: Person) -> None:
+        """Append a participant's name."""
+        number = self._transaction.next_number("trials")
+        self._transaction.insert(
+            PEOPLE, self._row(number, person, self._database.patient_ref(person.participant))
+        )
+
+    def add_entry(self, entry: Entry) -> None:
+        """Append an entry. Raises Refused `trials.bad_book` if its number is taken."""
+        if not self._transaction.insert_new(ENTRIES, self._row(entry.number, entry)):
+            raise BAD_BOOK(f"another process has written entry {entry.number}: repeat the command")
+
+    def put_batch(self, batch: Batch) -> None:
+        """Store a batch."""
+        self._transaction.upsert(BATCHES, self._row(batch.number, batch))
+
+    def add_invitation(self, asked: Asked) -> None:
+        """Append an invitation, and store each recipient under their own key."""
+        number = self._transaction.next_number("trials")
+        self._transaction.insert(INVITATIONS, self._row(number, (asked.invitation, asked.call, asked.sealed)))
+        patients = {self._database.patient_ref(one): (place, one) for place, one in enumerate(asked.people)}
+        self._database.keys.create(patients)
+        self._transaction.insert(RECIPIENTS, [self._row(number, one, ref) for ref, one in patients.items()])
+
+    def people(self) -> list[Person]:
+        """Return the participants' names in the order in which they were added."""
+        return [one for _, one in self._values(PEOPLE, Person)]
+
+    def entries(self) -> list[Entry]:
+        """Return the entries in order."""
+        return [one for _, one in self._values(ENTRIES, Entry)]
+
+    def batches(self) -> list[Batch]:
+        """Return the batches in order."""
+        return [one for _, one in self._values(BATCHES, Batch)]
+
+    def invitations(self) -> list[Asked]:
+        """Return the invitations in order, without the recipients who have been erased."""
+        recipients = defaultdict(list)
+        for number, recipient in self._values(RECIPIENTS, tuple[int, bytes]):
+            recipients[number].append(recipient)
+        return [
+            Asked(*fields, [one for _, one in sorted(recipients[number])])
+            for number, fields in self._values(INVITATIONS, tuple[bytes, bytes, bytes])
+        ]
+
+    def _row(self, number: int, value: object, patient: PatientRef | None = None) -> dict[str, object]:
+        row = {"log": self._log, "number": number, "value": self._transaction.pack(patient, value)}
+        return row if patient is None else {**row, "patient": patient}
+
+    def _values(self, table: sa.Table, kind: type[_T]) -> Iterator[tuple[int, _T]]:
+        for page in self._transaction.pages(table, table.c.log == self._log):
+            if "patient" in table.c:
+                self._transaction.load_keys([row.patient for row in page])
+            yield from ((row.number, self._transaction.unpack(row.value, kind)) for row in page)

@@ -1,0 +1,115 @@
+"""A site's log on both engines: durability, locking, encryption, erasure and the import of an earlier file."""
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from consilium.applications.trials import store
+from consilium.applications.trials.database.schema import SCHEMA
+from consilium.applications.trials.model.private_data import Entry
+from consilium.applications.trials.store import Asked, Batch, Person, SiteLog
+from consilium.ledger.api import Refused, codec
+from consilium.testkit.memory.network import code_of
+from tests.databases import leaked, store_location
+
+WHO, ADA, BEA = b"a participant id", b"Ada's ledger id.", b"Bea's ledger id."
+PERSON = Person(participant=WHO, name="Lovelace", of_age_ms=5)
+BATCH, ASKED = Batch(1, 1, b"sealed batch"), Asked(b"invitation", b"call", b"sealed letter", [BEA, ADA])
+
+
+def entry(number: int, of: int | None = None, reason: str = "") -> Entry:
+    return Entry(number, WHO, "back pain", str(number), of, reason, "Dr Lee", 1_700_000_000_000, bytes(16))
+
+
+@pytest.fixture
+def log(database):
+    return store_location(database, "trials/south.book")
+
+
+def write_earlier_file(path):
+    lines = [{"person": PERSON}, {"entry": codec.encode(entry(1))}, {"batch": BATCH}, {"asked": ASKED}]
+    path.parent.mkdir(exist_ok=True)
+    path.write_bytes(b"".join(msgspec.json.encode(line) + b"\n" for line in lines) + b'{"entry":"abc')
+
+
+@pytest.mark.parametrize("source", ["commands", "first use", "migration"])
+async def test_a_log_is_read_again_and_nothing_is_in_plaintext(database, log, source):
+    if source != "commands":
+        write_earlier_file(log.path)
+    if source == "migration":
+        database.prepare(SCHEMA)
+    async with SiteLog(log) as book:
+        if source == "commands":
+            await book.know(PERSON)
+            await book.add(entry(1))
+            await book.keep(BATCH)
+            await book.ask(ASKED)
+        await book.add(entry(2, 1, "misread"))
+    async with SiteLog(log) as book, SiteLog(store_location(database, "south.book")) as other:
+        assert book.entries == [entry(1), entry(2, 1, "misread")]
+        assert (book.person(" lovelace "), book.batches, book.asked) == (PERSON, {1: BATCH}, [ASKED])
+        assert other.entries == []
+    assert not log.path.parent.exists()
+    assert leaked(database, SCHEMA, WHO, ADA, b"Lovelace", b"back pain", b"misread", b"Dr Lee") == []
+
+
+async def test_an_erasure_leaves_the_audit_trail_complete(database, log):
+    write_earlier_file(log.path)
+    assert (database.erase(ADA, [SCHEMA]), database.erase(WHO, [SCHEMA])) == (1, 1)
+    async with SiteLog(log) as book:
+        assert (book.people, book.entries, book.asked) == ({}, [entry(1)], [replace(ASKED, people=[BEA])])
+
+
+async def test_two_programs_do_not_write_at_once(monkeypatch, log):
+    monkeypatch.setattr(store, "LOCK_TIMEOUT_S", 0.01)
+    async with SiteLog(log):
+        assert await code_of(SiteLog(log).__aenter__()) == "trials.bad_book"
+
+
+async def test_a_file_that_cannot_be_imported_is_named_and_unchanged(tmp_path):
+    path = tmp_path / "south.book"
+    write_earlier_file(path)
+    valid = path.read_bytes()
+    async with SiteLog(path):
+        assert not path.exists()
+    for content, reason in ((valid, "already has a log"), (b"Dear colleague", "not a site's log")):
+        path.write_bytes(content)
+        with pytest.raises(Refused, match=reason):
+            await SiteLog(path).__aenter__()
+        assert path.read_bytes() == content
+    for content in ('{}\n{"entry":7}\n', '{}\n{"resourceType":"Patient"}\n'):
+        (tmp_path / "north.book").write_text(content)
+        with pytest.raises(Refused, match=r"database.not_migrated.*north.book: line 2"):
+            await SiteLog(tmp_path / "north.book").__aenter__()
+    assert await code_of(SiteLog(tmp_path / "no" / "folder").__aenter__()) == "trials.bad_book"
+
+
+async def test_an_entry_follows_the_one_before_it(log) -> None:
+    async with SiteLog(log) as book:
+        await book.add(entry(1))
+        for wrong, code in (
+            (entry(1), "trials.broken_trail"),
+            (entry(3), "trials.broken_trail"),
+            (entry(2, 7, "why"), "trials.broken_trail"),
+            (entry(2, 1, " "), "trials.no_reason"),
+        ):
+            assert await code_of(book.add(wrong)) == code
+        assert len(book.entries) == 1
+
+
+async def test_what_could_not_be_read_again_is_not_written(log) -> None:
+    async with SiteLog(log) as book:
+        for name in ("", " ", "P" * 201):
+            assert await code_of(book.know(Person(participant=WHO, name=name))) == "trials.bad_text"
+        for wrong in (
+            {"value": "x" * 2_001},
+            {"value": "6\x1b"},
+            {"by": "M\udcfcller"},
+            {"by": ""},
+            {"what": " "},
+        ):
+            assert await code_of(book.add(replace(entry(1), **wrong))) == "trials.bad_text"
+        await book.know(Person(participant=WHO, name=" P01 "))
+        await book.add(replace(entry(1), value="ü\n" * 1_000))
+    async with SiteLog(log) as book:
+        assert (len(book.entries), book.person("p01")) == (1, book.people[WHO])
