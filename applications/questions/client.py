@@ -12,6 +12,7 @@ Every operation is dry-run before it is sent, because a rejected transaction sta
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -197,7 +198,7 @@ async def open(
     if way == EXACT and not leave_out:
         require_whole(await check(session, has, rows, told, earlier))
     design.with_earlier_questions(has, earlier)
-    shelf.place(body.table, way, document, patients)
+    await asyncio.to_thread(shelf.place, body.table, way, document, patients)
     await _send_operation(session, "questions.open", body)
     return await table_of(session, body.table)
 
@@ -309,7 +310,7 @@ async def commit(
             `Session.submit`.
     """
     place, known, asked = await _own(session, inquiry, table)
-    kept, counting = shelf.answer(inquiry, known.id), None
+    kept, counting = await asyncio.to_thread(shelf.answer, inquiry, known.id), None
     trial = contract.Commit(inquiry, known.id, bytes(32))
     await _dry_run(session, "questions.commit", trial)
     if kept is None:
@@ -322,8 +323,8 @@ async def commit(
         content, salt = results.written(counting.counted), secrets.token_bytes(SALT_BYTES)
         counts = [one.count for one in counting.counted.cells] if known.about.way == EXACT else []
         kept = Answer(known.id.hex(), place.document.hex(), salt.hex(), content.decode(), counts)
-        shelf.place(known.id, way, known.about.document, patients)
-        shelf.keep(inquiry, kept)
+        await asyncio.to_thread(shelf.place, known.id, way, known.about.document, patients)
+        await asyncio.to_thread(shelf.keep, inquiry, kept)
     said = contract.commitment_of(inquiry, known.id, bytes.fromhex(kept.salt), kept.content.encode())
     await _send_operation(session, "questions.commit", contract.Commit(inquiry, known.id, bytes(said)))
     return counting
@@ -347,7 +348,7 @@ async def reveal(
             missing or does not match.
     """
     _, known, _ = await _own(session, inquiry, table)
-    kept = shelf.answer(inquiry, known.id)
+    kept = await asyncio.to_thread(shelf.answer, inquiry, known.id)
     if kept is None:
         raise SHELF(f"{shelf.folder}")
     body = contract.Reveal(inquiry, known.id, bytes.fromhex(kept.salt), kept.content.encode())
@@ -432,12 +433,13 @@ async def _before(
     patients: Sequence[bytes],
 ) -> tuple[list[Design], list[list[int | None]]]:
     """Return the question lists of overlapping tables and all earlier answers, as `engine.exact` takes them."""
-    lists = shelf.beside(table, way, patients)
+    lists = await asyncio.to_thread(shelf.beside, table, way, patients)
     earlier = [await read_document(session, one) for one in lists]
     told: list[list[int | None]] = []
     behind = 0
     for listed, has in reversed([*zip(lists, earlier, strict=True), (document, asked)]):
-        told += [[*counts, *[None] * behind] for counts in shelf.told(listed, table, patients)]
+        answers = await asyncio.to_thread(shelf.told, listed, table, patients)
+        told += [[*counts, *[None] * behind] for counts in answers]
         behind += len(has.cells)
     return earlier, told
 

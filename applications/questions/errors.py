@@ -40,8 +40,8 @@ OTHER_LIST: Final = Refusal(
 )
 SHELF: Final = Refusal(
     "questions.not_on_shelf",
-    "The answer folder does not contain the answer that this institution committed to.",
-    "Pass the folder that was used for `commit` with `--shelf`. The answer cannot be revealed without it.",
+    "The answer store does not contain the answer that this institution committed to.",
+    "Give the same `--node` and `--shelf` as for `commit`. The answer cannot be revealed without it.",
 )
 SINGLES_OUT: Final = Refusal(
     "questions.singles_out",

@@ -9,6 +9,12 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("questions", "Table cohorts and the answers that the institution committed to."),),
+    stores=(
+        Store(
+            "questions",
+            "Table cohorts and the answers that the institution committed to.",
+            schema="database.schema",
+        ),
+    ),
     demo="demo",
 )

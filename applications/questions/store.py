@@ -1,35 +1,39 @@
-"""An institution's private folder with the patients of each table and the answers that it committed to.
+"""An institution's store of the patients of each table, and of the answers that it committed to.
 
 An answer cannot be revealed without its salt, and failing to reveal is recorded against the institution, so both
-are saved before the commitment is sent. Earlier answers are used to audit later ones. Only the owning user can read
-the files.
+are saved before the commitment is sent. Earlier answers are used to audit later ones.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from dataclasses import replace
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from consilium.appkit import names_in, read_bounded, write_atomically
+from consilium.appkit import LazyStore, StoreLocation
 from consilium.applications.questions.contract import BOTH_WAYS, EXACT, Way
-from consilium.applications.questions.errors import SHELF
-from consilium.client import SECRET_MODE, private_folder
+from consilium.client import private_folder
 
-FILE_BYTES_MAX: Final = 256 * 1024 * 1024
-TABLE, ANSWER = ".table", ".answer"
+if TYPE_CHECKING:
+    from consilium.applications.questions.database.tables import AnswerTables
 
-_T = TypeVar("_T", bound=msgspec.Struct)
+FOLDER: Final = "questions"
+"""The store's path in a node's folder, where an earlier release kept its files."""
+SCHEMA_MODULE: Final = "consilium.applications.questions.database.schema"
+
+_T = TypeVar("_T")
 
 
-class Kept(msgspec.Struct, frozen=True):
-    """A stored table: its mode, its document and every patient who was ever in it."""
+class StoredTable(NamedTuple):
+    """A stored table with its mode and document, and the number of patients that it shares with a given cohort."""
 
+    id: bytes
     way: str
-    document: str
-    patients: list[str]
+    document: bytes
+    shared: int
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -43,10 +47,20 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 class AnswerStore:
-    """The folder that stores an institution's tables and committed answers."""
+    """An institution's tables and committed answers. All methods block, and raise Refused `database.*`.
 
-    def __init__(self, folder: Path) -> None:
-        self.folder: Final = folder
+    Args:
+        folder: `questions` in a node's folder selects the institution's database. Any other folder gets a separate
+            database inside it. An earlier release's files in the folder are imported.
+    """
+
+    def __init__(self, folder: Path | StoreLocation) -> None:
+        location = StoreLocation(folder) if isinstance(folder, Path) else folder
+        self.folder: Final = location.path
+        self._is_separate = not (location.is_in_node_folder and self.folder.name == FOLDER)
+        if self._is_separate:
+            location = replace(location, path=self.folder / FOLDER)
+        self._store = LazyStore(location, SCHEMA_MODULE, self.folder)
 
     def beside(self, table: bytes, way: Way, patients: Iterable[bytes]) -> list[bytes]:
         """Return the document digests of other exact tables that share patients with this one.
@@ -54,51 +68,41 @@ class AnswerStore:
         Raises:
             Refused: `questions.both_ways` if a table in the other mode shares patients.
         """
-        now, lists = {one.hex() for one in patients}, dict[bytes, None]()
-        for name in self._names(TABLE):
-            other, whose = self._read(name, Kept), name.removesuffix(TABLE)
-            both = now.intersection(other.patients) if whose != table.hex() else ()
-            if both and other.way != way:
-                raise BOTH_WAYS(f"{len(both)} persons are in table {whose} too, which is {other.way}")
-            if both and way == EXACT:
-                lists[bytes.fromhex(other.document)] = None
-        return list(lists)
+        found = self._transact(lambda tables: tables.overlapping(table, patients))
+        others = [one for one in found if one.id != table]
+        for other in others:
+            if other.way != way:
+                raise BOTH_WAYS(
+                    f"{other.shared} persons are in table {other.id.hex()} too, which is {other.way}"
+                )
+        return list(dict.fromkeys(other.document for other in others if way == EXACT))
 
     def place(self, table: bytes, way: Way, document: bytes, patients: Iterable[bytes]) -> None:
         """Store a table, adding these patients to all who were ever in it."""
-        name, now = table.hex() + TABLE, {one.hex() for one in patients}
-        before = self._read(name, Kept).patients if name in self._names(TABLE) else []
-        self._write(name, Kept(way, document.hex(), sorted(now.union(before))))
+        self._transact(lambda tables: tables.place(table, way, document, patients), write=True)
 
     def keep(self, inquiry: bytes, answer: Answer) -> None:
         """Save an answer. Call this before sending its commitment."""
-        self._write(f"{inquiry.hex()}-{answer.table}{ANSWER}", answer)
+        self._transact(lambda tables: tables.keep(inquiry, answer), write=True)
 
     def answer(self, inquiry: bytes, table: bytes) -> Answer | None:
         """Return the saved answer for an inquiry and table, or None."""
-        name = f"{inquiry.hex()}-{table.hex()}{ANSWER}"
-        return self._read(name, Answer) if name in self._names(ANSWER) else None
+        return next(iter(self._transact(lambda tables: tables.answers(table, inquiry))), None)
 
     def told(self, document: bytes, table: bytes, patients: Iterable[bytes]) -> list[list[int | None]]:
         """Return all earlier answers to a question list, from this table and tables that share patients with it."""
-        now, found = {one.hex() for one in patients}, list[list[int | None]]()
-        for name in self._names(TABLE):
-            other, whose = self._read(name, Kept), name.removesuffix(TABLE)
-            if other.document == document.hex() and (
-                whose == table.hex() or not now.isdisjoint(other.patients)
-            ):
-                found += [self._read(one, Answer).counts for one in self._names(f"-{whose}{ANSWER}")]
-        return found
+        return self._transact(
+            lambda tables: [
+                answer.counts
+                for other in tables.overlapping(table, patients)
+                if other.document == document
+                for answer in tables.answers(other.id)
+            ]
+        )
 
-    def _names(self, end: str) -> list[str]:
-        return sorted(one for one in names_in(self.folder) if one.endswith(end))
+    def _transact(self, work: Callable[[AnswerTables], _T], *, write: bool = False) -> _T:
+        from consilium.applications.questions.database.tables import AnswerTables
 
-    def _read(self, name: str, kind: type[_T]) -> _T:
-        try:
-            return msgspec.json.decode(read_bounded(self.folder / name, FILE_BYTES_MAX), type=kind)
-        except msgspec.DecodeError as error:
-            raise SHELF(f"{self.folder / name}: {error}") from None
-
-    def _write(self, name: str, value: msgspec.Struct) -> None:
-        private_folder(self.folder)
-        write_atomically(self.folder / name, msgspec.json.encode(value), SECRET_MODE)
+        if self._is_separate:
+            private_folder(self.folder)
+        return self._store.transact(lambda transaction: work(AnswerTables(transaction)), write=write)

@@ -11,6 +11,7 @@ from consilium.appkit import (
     Answer,
     Made,
     Node,
+    StoreLocation,
     argument,
     committed,
     completion,
@@ -36,11 +37,10 @@ from consilium.applications.questions.model import design, privacy_budget, rows
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import charts, queries
-from consilium.applications.questions.store import AnswerStore
+from consilium.applications.questions.store import FOLDER, AnswerStore
 from consilium.client import SECRET_MODE, Session, read_given, write_new
 from consilium.ledger.api import DIGEST_BYTES
 
-SHELF_FOLDER = "questions"
 """The answer store's name within a node's folder."""
 
 app = group()
@@ -72,8 +72,8 @@ ShelfOption = Annotated[
     Path | None,
     option(
         "--shelf DIR",
-        "The folder where this institution stores the answers it commits to.",
-        show_default="questions, in the node's folder",
+        "Store the committed answers in a separate database in this folder.",
+        show_default="the institution's database",
     ),
 ]
 
@@ -256,7 +256,7 @@ async def open_(
         document,
         until,
         await people.rows(session, has),
-        _shelf(chosen, shelf),
+        _shelf(session, chosen, shelf),
         budget=budget,
         askers=[identity_id(one) for one in asker or ()],
         leave_out=leave_out,
@@ -338,7 +338,7 @@ async def commit(
     """Compute this institution's answer and commit to it, excluding patients who have withdrawn consent."""
     has = await client.asked_of(session, inquiry, table)
     found = await client.commit(
-        session, inquiry, await people.rows(session, has), _shelf(chosen, shelf), table
+        session, inquiry, await people.rows(session, has), _shelf(session, chosen, shelf), table
     )
     value = {"inquiry": inquiry.hex(), "persons": found.persons if found else None}
     return Answer(value, output.committed(found))
@@ -354,7 +354,7 @@ async def reveal(
     shelf: ShelfOption = None,
 ) -> Answer:
     """Reveal this institution's answer, once all have committed or the commit deadline has passed."""
-    done = await client.reveal(session, inquiry, _shelf(chosen, shelf), table)
+    done = await client.reveal(session, inquiry, _shelf(session, chosen, shelf), table)
     return Answer({"inquiry": inquiry.hex(), **committed(done)}, "the answer is revealed: see it with `show`")
 
 
@@ -389,9 +389,8 @@ async def extract(
     )
 
 
-def _shelf(chosen: Node, named: Path | None) -> AnswerStore:
+def _shelf(session: Session, chosen: Node, named: Path | None) -> AnswerStore:
     """Return the answer store. Raises `questions.not_on_shelf` if neither --shelf nor a node folder is given."""
-    folder = folder_of(chosen)
-    if named is None and folder is None:
+    if named is None and folder_of(chosen) is None:
         raise SHELF("--node is an address: name a folder")
-    return AnswerStore(named or (folder or Path()) / SHELF_FOLDER)
+    return AnswerStore(StoreLocation.of(session, chosen, FOLDER, named))

@@ -68,7 +68,7 @@ def test_a_hospital_sees_what_it_would_answer_and_opens_a_table() -> None:
     ]
     opened = hospital.run("open", "Asthma", hospital.document, "--data", "all.csv", *AT)
     assert len(opened["table"]) == 32
-    assert Path("shelf", f"{opened['table']}.table").stat().st_mode & 0o777 == 0o600
+    assert Path("shelf", "questions.database").stat().st_mode & 0o777 == 0o700
 
 
 def test_a_list_that_singles_out_says_what_would_be_accepted() -> None:

@@ -1,0 +1,1 @@
+"""The answer store in the institution's database: its tables, its queries and the import of earlier files."""

@@ -1,0 +1,51 @@
+"""The answer store on both engines: overlapping tables, encryption, erasure and the import of earlier files."""
+
+import msgspec
+import pytest
+
+from consilium.applications.questions.contract import EXACT
+from consilium.applications.questions.database.schema import SCHEMA
+from consilium.applications.questions.store import Answer, AnswerStore
+from consilium.ledger.api import Refused
+from tests.databases import leaked, store_location
+
+TABLE, OTHER, INQUIRY, DOCUMENT = b"t" * 16, b"o" * 16, b"i" * 16, b"d" * 32
+PATIENTS = [f"patient {number:08}".encode() for number in range(600)]
+ANSWER = Answer(TABLE.hex(), DOCUMENT.hex(), "5a17" * 8, "asthma: 412", [412, None])
+
+
+def write_earlier_files(folder):
+    folder.mkdir(exist_ok=True)
+    table = {"way": EXACT, "document": DOCUMENT.hex(), "patients": [one.hex() for one in PATIENTS]}
+    (folder / f"{TABLE.hex()}.table").write_bytes(msgspec.json.encode(table))
+    (folder / f"{INQUIRY.hex()}-{TABLE.hex()}.answer").write_bytes(msgspec.json.encode(ANSWER))
+
+
+@pytest.mark.parametrize("is_imported", [False, True])
+def test_tables_and_answers_are_found_again_and_nothing_is_in_plaintext(database, is_imported):
+    shelf = AnswerStore(store_location(database, "questions"))
+    if is_imported:
+        write_earlier_files(shelf.folder)
+        database.prepare(SCHEMA)
+    else:
+        shelf.place(TABLE, EXACT, DOCUMENT, PATIENTS[:300])
+        shelf.place(TABLE, EXACT, DOCUMENT, PATIENTS[200:])
+        shelf.keep(INQUIRY, ANSWER)
+    assert (shelf.answer(INQUIRY, TABLE), shelf.answer(INQUIRY, OTHER)) == (ANSWER, None)
+    assert (shelf.beside(OTHER, EXACT, PATIENTS[:1]), shelf.beside(TABLE, EXACT, PATIENTS)) == (
+        [DOCUMENT],
+        [],
+    )
+    assert shelf.told(DOCUMENT, TABLE, []) == shelf.told(DOCUMENT, OTHER, PATIENTS[-1:]) == [[412, None]]
+    assert shelf.told(DOCUMENT, OTHER, [b"a stranger"]) == shelf.told(b"another list", TABLE, PATIENTS) == []
+    assert leaked(database, SCHEMA, PATIENTS[0], b"asthma", ANSWER.salt.encode()) == []
+    assert database.erase(PATIENTS[0], [SCHEMA]) == 1
+    with pytest.raises(Refused, match="599 persons are in table"):
+        shelf.beside(OTHER, "budget", PATIENTS)
+
+
+def test_only_the_stores_files_leave_a_users_folder(tmp_path):
+    write_earlier_files(tmp_path)
+    (tmp_path / "periodic.table").write_text("the user's own file")
+    assert AnswerStore(tmp_path).answer(INQUIRY, TABLE) == ANSWER
+    assert sorted(one.name for one in tmp_path.iterdir()) == ["periodic.table", "questions.database"]
