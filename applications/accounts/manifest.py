@@ -9,7 +9,13 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("accounts", "Pending payments and the notes that say what each payment was for."),),
+    stores=(
+        Store(
+            "accounts",
+            "Pending payments and the notes that say what each payment was for.",
+            schema="database.schema",
+        ),
+    ),
     hooks="hooks",
     demo="demo",
 )

@@ -9,7 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
-    stores=(Store("rewards", "Pending transactions of reward programmes."),),
+    stores=(Store("rewards", "Pending transactions of reward programmes.", schema="database.schema"),),
     portal="portal",
     demo="demo",
 )

@@ -523,7 +523,7 @@ async def statement(
     holder = owner if programme is None else await parsers.programme(session, owner, programme)
     found_in = await client.currency(session, currency, issuer=issuer, holder=holder)
     found = await client.statement(session, found_in, holder, since_ms=since, until_ms=until)
-    notes = PaymentService(session, chosen, report).notes()
+    notes = await PaymentService(session, chosen, report).notes([one.transaction for one in found.entries])
     await parsers.name_programmes(session, (holder, *(one.other for one in found.entries if one.other)))
     if out is not None:
         called = naming.current().called

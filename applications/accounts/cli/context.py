@@ -11,11 +11,22 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit import Keep, Node, Once, Report, Retyped, exclusive_lock as alone, folder_of, option
+from consilium.appkit import (
+    Keep,
+    LazyStore,
+    Node,
+    Once,
+    Report,
+    Retyped,
+    StoreLocation,
+    exclusive_lock,
+    option,
+)
 from consilium.client import SECRET_MODE, Committed, Session, private_folder, read_bounded, write_over
 from consilium.ledger.api import Refused
 
 FOLDER: Final = "accounts"
+SCHEMA_MODULE: Final = "consilium.applications.accounts.database.schema"
 NOTES_FILE: Final = "notes"
 NOTES_BYTES_MAX: Final = 64 * 1024 * 1024
 NOTE_CHARS_MAX: Final = 200
@@ -26,12 +37,19 @@ NoteOption = Annotated[
 
 
 class PaymentService:
-    """Submits payments idempotently and stores their notes in the node's `accounts` folder."""
+    """Submits payments idempotently and stores their notes.
+
+    It uses the institution's database. A user without a node's folder gets files in `accounts` in the current folder.
+    """
 
     def __init__(self, session: Session, chosen: Node, report: Report) -> None:
         self._session = session
         self._report = report
-        self._folder: Final = (folder_of(chosen) or Path()) / FOLDER
+        location = StoreLocation.of(session, chosen, FOLDER)
+        self._folder: Final = location.path
+        self._store = (
+            LazyStore(location, SCHEMA_MODULE, location.path) if location.is_in_node_folder else None
+        )
 
     async def once(
         self,
@@ -45,7 +63,7 @@ class PaymentService:
         """Run `perform`, unless an identical earlier command committed without its result being reported."""
         words = json.dumps([one.hex() if isinstance(one, bytes) else one for one in typed])
         try:
-            retyped = Retyped(self._folder, self._report.when_told)
+            retyped = Retyped(self._folder, self._report.when_told, self._store)
             done = await retyped.once(self._session, words, perform, beside, however_late=however_late)
         except Refused as refusal:
             if refusal.code.startswith("rpc."):
@@ -59,25 +77,38 @@ class PaymentService:
                 "An identical earlier command was unconfirmed but did take effect. Nothing new was submitted."
             )
         if note:
-            self._write(done.committed.id, note)
+            await self._write(
+                done.committed.id, "".join(one if one.isprintable() else " " for one in note[:NOTE_CHARS_MAX])
+            )
         return done
 
-    def notes(self) -> Mapping[bytes, str]:
-        """Return the stored notes by transaction id. Raises Refused `cli.bad_value` if the file is malformed."""
-        path = self._folder / NOTES_FILE
-        if not path.exists():
-            return {}
-        try:
-            lines = read_bounded(path, NOTES_BYTES_MAX).decode().splitlines()
-            return {bytes.fromhex(line[:64]): str(json.loads(line[65:])) for line in lines}
-        except (ValueError, RecursionError) as error:
-            raise Refused("cli.bad_value", f"{path}: {error}") from None
+    async def notes(self, payments: Sequence[bytes]) -> Mapping[bytes, str]:
+        """Return the stored notes of these payments by transaction id."""
+        if self._store is None:
+            return read_notes(self._folder / NOTES_FILE)
+        from consilium.applications.accounts.database.tables import notes_of
 
-    def _write(self, transaction: bytes, note: str) -> None:
+        return await self._store.run(lambda transaction: notes_of(transaction, payments))
+
+    async def _write(self, payment: bytes, note: str) -> None:
+        if self._store is not None:
+            from consilium.applications.accounts.database.tables import put_notes
+
+            await self._store.run(lambda transaction: put_notes(transaction, {payment: note}), write=True)
+            return
         private_folder(self._folder)
-        with alone(self._folder):
+        with exclusive_lock(self._folder):
             path = self._folder / NOTES_FILE
             before = read_bounded(path, NOTES_BYTES_MAX) if path.exists() else b""
-            shown = "".join(one if one.isprintable() else " " for one in note[:NOTE_CHARS_MAX])
-            line = f"{transaction.hex()} {json.dumps(shown)}\n"
-            write_over(path, before + line.encode(), SECRET_MODE)
+            write_over(path, before + f"{payment.hex()} {json.dumps(note)}\n".encode(), SECRET_MODE)
+
+
+def read_notes(path: Path) -> dict[bytes, str]:
+    """Return the notes in a file by transaction id. Raises Refused `cli.bad_value` if the file is malformed."""
+    if not path.exists():
+        return {}
+    try:
+        lines = read_bounded(path, NOTES_BYTES_MAX).decode().splitlines()
+        return {bytes.fromhex(line[:64]): str(json.loads(line[65:])) for line in lines}
+    except (ValueError, RecursionError) as error:
+        raise Refused("cli.bad_value", f"{path}: {error}") from None

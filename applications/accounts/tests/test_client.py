@@ -254,7 +254,8 @@ async def test_what_a_payment_was_for_stands_in_ones_own_statement(
 
         for number in range(2):
             await desk.once(("pay", number), pay, note=f"@SUM(A{number})\n\x1b[31m\u202eand more")
-        found, notes = await client.statement(here.north, here.usd), desk.notes()
+        found = await client.statement(here.north, here.usd)
+        notes = await desk.notes([one.transaction for one in found.entries])
         assert [notes.get(one.transaction) for one in found.entries[1:]] == [
             "@SUM(A0)  [31m and more",
             "@SUM(A1)  [31m and more",

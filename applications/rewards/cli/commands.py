@@ -11,16 +11,17 @@ from consilium.appkit import (
     Answer,
     FindCurrency,
     Keep,
+    LazyStore,
     Node,
     Once,
     Report,
     Retyped,
+    StoreLocation,
     anybody,
     argument,
     committed,
     duration,
     example,
-    folder_of,
     group,
     identity_id,
     option,
@@ -41,6 +42,7 @@ from consilium.formats import OfficialNumber
 from consilium.ledger.api import SigningKey
 
 FOLDER = "rewards"
+SCHEMA_MODULE = "consilium.applications.rewards.database.schema"
 
 app = group()
 
@@ -306,7 +308,9 @@ async def _once(
     beside: Sequence[str],
 ) -> Once:
     """Run an operation idempotently. If an earlier run committed it but showed no result, return that run's codes."""
-    retyped = Retyped((folder_of(chosen) or Path()) / FOLDER, report.when_told)
+    location = StoreLocation.of(session, chosen, FOLDER)
+    store = LazyStore(location, SCHEMA_MODULE, location.path) if location.is_in_node_folder else None
+    retyped = Retyped(location.path, report.when_told, store)
     return await retyped.once(session, json.dumps(said), perform, beside, however_late=bool(beside))
 
 

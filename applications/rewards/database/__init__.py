@@ -1,0 +1,1 @@
+"""Pending transactions in the institution's database, and the import of earlier files."""
