@@ -41,7 +41,7 @@ def new(
 @app.command("list", epilog=example("consilium application list"))
 @reported
 def list_() -> Answer:
-    """List the installed applications, with the files and folders that each stores in a node's folder.
+    """List the installed applications, with the stores in which each keeps an institution's data.
 
     `consilium governance rules` shows which of them a network has activated.
     """

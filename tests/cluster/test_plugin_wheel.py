@@ -46,7 +46,7 @@ def install(project, target):
 def test_the_generated_test_passes(project, tmp_path):
     install(project, tmp_path / "site")
     output = python("-m", "pytest", "--basetemp", tmp_path / "run", path=tmp_path / "site", cwd=project)
-    assert "1 passed" in output
+    assert "2 passed" in output
 
 
 async def test_a_running_network_activates_it_by_vote(project, tmp_path, request):
@@ -83,5 +83,7 @@ async def test_a_running_network_activates_it_by_vote(project, tmp_path, request
         shown = await command(1, "notary", "show", document)
         registrant = cluster.institution(0).identity
         assert shown == {"registered": True, "registrant": registrant.hex(), "time_ms": registered["time_ms"]}
+        await command(0, "notary", "note", document, "--set", "Review in May")
+        assert await command(0, "notary", "note", document) == {"note": "Review in May"}
         found = await sdk.notary.registration(cluster.session(2), document.read_bytes())
         assert found.registrant == registrant

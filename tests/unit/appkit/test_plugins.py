@@ -150,12 +150,7 @@ def test_the_digest_covers_the_modules_that_a_contract_imports(notary, line):
         (CONTRACT, 'Spec("notary.register"', 'Spec("other.register"', "notary claims 'other.register'"),
         (CONTRACT, '"notary", "registrations"', '"recovery", "proposals"', "two contracts claim"),
         ("consilium_notary-1.dist-info/entry_points.txt", ":APPLICATION", "", "expected the form"),
-        (
-            MANIFEST,
-            "APPLICATION = Application(",
-            "from consilium.appkit import Store\nAPPLICATION = Application(stores=(Store('slips', ''),),",
-            "both declare the store slips",
-        ),
+        (MANIFEST, 'Store("notary"', 'Store("slips"', "both declare the store slips"),
     ],
 )
 def test_a_broken_application_stops_start_up(notary, file, old, new, message):

@@ -1,5 +1,7 @@
 """A command opens the institution's database with the institution's wallet, whoever signs."""
 
+import subprocess
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -38,3 +40,18 @@ def test_another_path_gets_a_separate_database(tmp_path):
     with location.open(SCHEMA) as database:
         assert (location.is_in_node_folder, database.folder) == (False, tmp_path / "mine.database")
     assert node.opened == 0
+
+
+@pytest.mark.integration
+def test_an_applications_commands_and_client_do_not_import_sqlalchemy():
+    program = """
+import importlib, pkgutil, sys
+from consilium.appkit import plugins
+for plugin in plugins.installed().values():
+    plugin.module(plugin.manifest.client)
+    for module in pkgutil.iter_modules([str(plugin.folder / "cli")]):
+        importlib.import_module(f"{plugin.package}.cli.{module.name}")
+        assert "sqlalchemy" not in sys.modules, f"{plugin.package}.cli.{module.name}"
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
