@@ -25,7 +25,9 @@ class AnswerTables:
         """Return this table if it is stored, and the tables that have any of these patients, sorted by id."""
         shared = Counter({table: 0})
         for part in self._in_parts(patients):
-            query = sa.select(MEMBERS.c.table_id, sa.func.count().label("members")).where(MEMBERS.c.patient.in_(part))
+            query = sa.select(MEMBERS.c.table_id, sa.func.count().label("members")).where(
+                MEMBERS.c.patient.in_(part)
+            )
             for row in self._transaction.execute(query.group_by(MEMBERS.c.table_id)):
                 shared[row.table_id] += row.members
         rows = self._transaction.execute(TABLES.select().where(TABLES.c.id.in_(list(shared))))
