@@ -15,6 +15,7 @@ import pytest
 import pytest_asyncio
 
 from scripts import _portal
+from tests.portal import mounted
 from tests.portal.browsers import Browsers
 from tests.portal.visitor import Visitor
 
@@ -64,3 +65,26 @@ async def visitor(
         came = Visitor(await context.new_page(), tmp_path)
         yield came
         assert came.complaints == []
+
+
+@pytest.fixture(scope="session")
+def chart_bundle(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder with the chart's components, built without the shell."""
+    try:
+        _portal.install()
+    except _portal.CannotBuild as error:
+        pytest.skip(f"the portal cannot be built: {error}")
+    folder = tmp_path_factory.mktemp("chart")
+    mounted.build_bundle(folder)
+    return folder
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def chart(
+    browsers: Browsers, browser_program: str, chart_bundle: Path, tmp_path: Path
+) -> AsyncIterator[mounted.MountedChart]:
+    """A page on which a test mounts a chart. The test fails if the page logs an error."""
+    async with browsers.for_one_test(browser_program, *QUIET) as browser:
+        opened = await mounted.open_page(browser, chart_bundle, tmp_path)
+        yield opened
+        assert opened.complaints == []

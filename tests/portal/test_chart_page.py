@@ -76,15 +76,15 @@ async def test_a_chart_is_found_asked_for_and_read(
         await page.get_by_role("heading", name="Ada Lovelace").wait_for()
         await visitor.loaded()
         assert await page.title() == "A L · Consilium"
-        await page.get_by_text("This chart may be incomplete").wait_for()
+        await page.get_by_text("You may read the general records.").wait_for()
         await visitor.look("chart")
 
         await visitor.turn_to("patients")
         await page.get_by_role("link", name="Ben Olsen").click()
-        await page.get_by_text("You may not read this chart now.").wait_for()
-        await page.get_by_text("This chart may be incomplete").wait_for()
-        await page.get_by_role("button", name="Request the patient's consent").click()
-        link = await page.locator(".asked a").get_attribute("href")
+        await page.get_by_text("You have no consent to read this chart.").wait_for()
+        await page.get_by_text("Institutions may hold records that are not in this network.").wait_for()
+        await page.get_by_role("button", name="Request the general records").click()
+        link = await page.locator(".request-link a").get_attribute("href")
         assert link is not None
         await visitor.look("chart-asked")
 
@@ -105,8 +105,8 @@ async def test_a_chart_is_found_asked_for_and_read(
         await patient.turn_to("sharing")
         await patient.page.get_by_role("button", name="Take back").click()
         await dialog.get_by_role("button", name="Take back").click()
-        await page.get_by_text("You may no longer read this chart").wait_for()
+        await page.get_by_text("Your access has ended, because the consent").wait_for()
         assert await page.get_by_text("Penicillin").count() == 0
-        await page.get_by_role("button", name="Request the patient's consent").wait_for()
+        await page.get_by_role("button", name="Request the general records").wait_for()
         assert all(DENIED in one for one in visitor.complaints)
         visitor.complaints.clear()

@@ -110,7 +110,7 @@ async def test_the_hospital_ends_a_login_while_somebody_types(
                 await window.go(cluster, 1)
                 await enter(window)
             await other.turn_to(f"chart/{who}")
-            await other.page.get_by_role("button", name="Request the patient's consent").click()
+            await other.page.get_by_role("button", name="Request the general records").click()
             await other.page.get_by_text("The request has been sent to the patient.").wait_for()
             await visitor.turn_to(f"note/{who}")
             await page.get_by_role("textbox").fill("Slept well.")
@@ -187,8 +187,8 @@ async def test_two_windows_have_two_patients(consilium_cluster: Any, visitor: Vi
 
         # Whoever reads a hundred charts in a shift has the one in memory that is on the screen, and nobody asks about
         # the others any more. News may come twice at a time.
-        twice = "(chart) => Promise.all([chart.reload(), chart.reload()])"
-        await first.locator("cs-chart").evaluate(twice)
+        twice = "({ source }) => Promise.all([source.refresh(), source.refresh()])"
+        await first.locator("cs-chart-view").evaluate(twice)
         await first.evaluate("() => { globalThis.left = new WeakRef(document.querySelector('cs-chart')); }")
         await windows[0].turn_to("patients")
         async with asyncio.timeout(GONE_S):
@@ -234,7 +234,7 @@ async def test_who_locks_the_page_leaves_no_keys_there(consilium_cluster: Any, v
 
 async def reads(page: Page, text: str) -> None:
     """The note stands in the chart."""
+    await page.get_by_role("tab", name="Documents").click()
     note = page.locator("cs-entry", has_text="Progress note")
     await note.locator("summary").first.click()
-    await note.get_by_text("Read it").click()
     await note.get_by_text(text).first.wait_for()

@@ -35,7 +35,7 @@ def address(portal_is_built: None, tmp_path: Path) -> Iterator[str]:
 async def test_a_new_user_sees_who_read(visitor: Visitor, address: str) -> None:
     page = visitor.page
     await page.goto(address)
-    await page.get_by_text("Allergy to penicillin").wait_for()
+    await page.get_by_text("Allergy to penicillin").first.wait_for()
     await page.get_by_role("link", name="Who saw them").click()
     await page.get_by_text(READ).wait_for()
     await page.get_by_text("Checked on this device").wait_for()

@@ -11,7 +11,7 @@ import pytest
 from consilium import sdk
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from tests.cluster.emergencies import until
-from tests.portal.test_records import chart, saved
+from tests.portal.test_records import SCRIPT, chart, saved
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -116,14 +116,14 @@ async def test_a_patient_shares_by_a_link(consilium_cluster: Any, visitor: Visit
     await phone.get_by_label("Passcode").fill(passcode)
     await phone.keyboard.press("Enter")
     await phone.get_by_role("heading", name="Health records of").wait_for()
-    await phone.locator("cs-entry").get_by_text("154 lb").wait_for()
+    await phone.get_by_text("154 lb").first.wait_for()
     await phone.wait_for_function("() => !document.querySelector('.busy')")
-    summary = phone.locator("cs-open-summary")
-    await summary.get_by_text("Born: 1 February 1966").wait_for()
-    for name in ("Penicillin", "Ramipril"):
-        assert await summary.get_by_text(name).count() == 1
-    for name in ("Cow milk", "Ibuprofen", "Aspirin"):
-        assert await summary.get_by_text(name).count() == 0
+    await phone.get_by_text("born 1 February 1966").wait_for()
+    current = phone.locator(".current .name-of")
+    assert await current.all_inner_texts() == ["Ibuprofen", "Ramipril", f"Influenza {SCRIPT}", "Penicillin"]
+    disputed = phone.locator(".current li", has_text="Ibuprofen").locator("[data-warning=contradiction]")
+    assert "stopped" in (await disputed.inner_text()).lower()
+    await phone.locator(".negated li", has_text="Aspirin").get_by_text("Do not give").wait_for()
     await doctor.look("open-records")
     assert await phone.get_by_text("Depression").count() == 0  # it is sensitive
     async with phone.expect_download() as saving:
@@ -147,7 +147,7 @@ async def test_a_patient_shares_by_a_link(consilium_cluster: Any, visitor: Visit
     await dialog.get_by_role("button", name="End it now").click()
     await page.get_by_text("No one at the moment.").wait_for()
     await phone.get_by_text("The sender ended it").wait_for()
-    assert await phone.locator("cs-entry").count() == 0
+    assert await phone.locator("cs-chart-view").count() == 0
     await doctor.look("open-ended")
 
     # A link that a program made, without a passcode and with letters.
@@ -161,11 +161,11 @@ async def test_a_patient_shares_by_a_link(consilium_cluster: Any, visitor: Visit
         await phone.get_by_label("Passcode").wait_for()
     await phone.get_by_label("Passcode").press("Enter")
     await phone.get_by_role("heading", name="Health records of Ada").wait_for()
-    await phone.locator("cs-entry").first.wait_for()
-    await summary.get_by_text("Read it").click()
-    await summary.get_by_text("Dear colleague").wait_for()
+    await phone.get_by_text("Discharge letter").click()
+    await phone.get_by_text("Dear colleague").wait_for()
+    await phone.get_by_text("Scan", exact=True).click()
     async with phone.expect_download() as saving:
-        await summary.get_by_role("button", name="Save the file").click()
+        await phone.locator("cs-entry", has_text="Scan").get_by_role("button", name="Save the file").click()
     assert (await (await saving.value).path()).read_bytes() == PDF
 
     # The patient finds the same file in the record.
@@ -186,4 +186,4 @@ async def test_a_patient_shares_by_a_link(consilium_cluster: Any, visitor: Visit
 
     await sdk.erasure.request(ada, "consent-withdrawn")
     await phone.get_by_text("The sender ended it").wait_for()
-    assert await phone.locator("cs-entry").count() == 0
+    assert await phone.locator("cs-chart-view").count() == 0

@@ -7,16 +7,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from playwright.async_api import expect
 
 from consilium import sdk
 from consilium.client.operations.records.erasure_certificate import verify_certificate
-from tests.portal.visitor import Visitor
+from tests.portal.visitor import PATIENCE_MS, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 FILM_BYTES = 5_000_000
 """More than a page reads without being asked."""
 SCRIPT = "<img src=x onerror=alert(1)><script>alert(2)</script>"
+MENU = ["Home", "My records", "My medicines", "Sharing", "Services", "Settings"]
 LOINC = "http://loinc.org"
 
 
@@ -75,15 +77,31 @@ async def test_a_patient_reads_saves_and_erases(consilium_cluster: Any, visitor:
     await visitor.log_in(consilium_cluster, ada.wallet, "records")
 
     await page.locator("cs-entry").get_by_text("154 lb").wait_for()
-    await page.get_by_role("img", name="Weight").wait_for()
     await page.get_by_text("Sensitive: mental health").wait_for()
     await visitor.look("records")
     await page.get_by_label("Show sensitive entries too").uncheck()
     assert await page.get_by_text("Depression").count() == 0
+    await page.get_by_role("tab", name="Results").click()
+    await page.get_by_role("button", name="Weight").click()
+    await page.get_by_role("img", name="Weight").wait_for()
+    await page.get_by_role("tab", name="Vaccinations").click()
     await page.get_by_text(f"Influenza {SCRIPT}").click()
+    await page.get_by_text("Original record (FHIR)").click()
     assert json.loads(await page.locator("pre").inner_text()) == recorded[3]["resource"]
 
-    await visitor.turn_to("download")
+    await visitor.turn_to("home")
+    await expect(page.locator("#navigation a")).to_have_text(MENU)
+    await page.locator("[data-section=news]").get_by_text("3 records are new").wait_for()
+    assert await page.get_by_text("Depression").count() == 0
+    await page.get_by_label("Show sensitive entries too").check()
+    await page.locator("[data-section='problems.current']").get_by_text("Depression").wait_for()
+    await visitor.look("home")
+    await page.get_by_role("button", name="Show all: Vaccinations").click()
+    await page.get_by_role("tab", name="Vaccinations", selected=True).wait_for()
+
+    await page.get_by_role("link", name="Settings").click()
+    await page.get_by_role("link", name="Download").click()
+    await page.get_by_role("button", name="Save the FHIR file").wait_for()
     await visitor.look("download")
     bundle = json.loads((await saved(visitor, "Save the FHIR file")).read_bytes())
     assert sorted(bundle["entry"], key=lambda one: str(one["fullUrl"])) == recorded
@@ -107,7 +125,7 @@ async def test_a_patient_reads_saves_and_erases(consilium_cluster: Any, visitor:
     assert [one.reader for one in proved.recipients] == [ada.identity]
     await visitor.turn_to("records")
     await page.locator("cs-entry").get_by_text("154 lb").wait_for()
-    assert await page.get_by_text("Influenza").count() == 0
+    await expect(page.get_by_text("Influenza")).to_have_count(0, timeout=PATIENCE_MS)
 
 
 async def test_a_patient_saves_a_film_keeps_a_record_and_erases_everything(
@@ -123,8 +141,11 @@ async def test_a_patient_saves_a_film_keeps_a_record_and_erases_everything(
     )
 
     await visitor.log_in(consilium_cluster, ada.wallet, "records")
-    await page.get_by_role("heading", name="Large files").wait_for()
-    assert (await saved(visitor, "Save this file")).read_bytes() == film.read_bytes()
+    await page.get_by_role("button", name="Load the file").click()
+    await page.get_by_role("button", name="Load the file").wait_for(state="detached")
+    await page.get_by_role("tab", name="Documents").click()
+    await page.locator("cs-entry summary").click()
+    assert (await saved(visitor, "Save the file")).read_bytes() == film.read_bytes()
 
     await visitor.turn_to("erase")
     await page.get_by_text("Not erased yet: you can object until").wait_for()

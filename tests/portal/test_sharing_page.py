@@ -176,6 +176,7 @@ async def test_a_mother_looks_after_her_child(consilium_cluster: Any, visitor: V
 
     await visitor.turn_to("records")
     await page.get_by_role("heading", name="Records", exact=True).wait_for()
+    await visitor.loaded()
     assert await page.locator("cs-entry").count() == 1
     await visitor.turn_to("erase")
     await page.get_by_role("button", name="Erase everything …").click()

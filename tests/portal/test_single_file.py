@@ -35,4 +35,4 @@ async def test_a_page_from_disk_logs_in(consilium_cluster: Any, visitor: Visitor
 
     await visitor.open_file(consilium_cluster.patient.wallet)
     await visitor.loaded()
-    await page.get_by_role("link", name="My wallet").wait_for()
+    await page.get_by_role("link", name="Settings").wait_for()

@@ -1,24 +1,16 @@
-// Puts resources into words, as the portal does: a list of {fullUrl, resource} on standard input; on standard output, for each
-// language, what each says, and which series there are to draw.
+// Describes resources for a patient, as the portal does. It reads a list of {fullUrl, resource} from standard input, and prints
+// their descriptions in each language, and their series.
 import { readFileSync } from "node:fs";
+import { buildChart } from "../../web/clinical/index.ts";
 
-/** @type {any} */ (globalThis).document = { documentElement: {} };
-Object.defineProperty(globalThis, "navigator", { value: { languages: ["en-US", "de-DE"] } }); // whatever this machine speaks
-const portal = (name) => import(new URL(`../../web/portal/${name}.js`, import.meta.url));
-const { setLanguage } = await portal("parts/language");
-const { factsOf } = await portal("pages/records-facts");
-const { wordsOf, dateOf, measured, unitOf } = await portal("pages/records-words");
-const { seriesOf } = await portal("pages/records-series");
-
-const entries = JSON.parse(readFileSync(0, "utf8"));
-const facts = entries.map(({ resource, fullUrl }) => factsOf(resource, fullUrl));
-const named = new Map(facts.flatMap((one) => one.names.map((name) => [name, one])));
-const said = {};
-for (const language of ["en", "de"]) {
-  setLanguage(language);
-  said[language] = facts.map((one) => ({ date: one.date && dateOf(one.date), ...wordsOf(one, (reference) => named.get(reference)) }));
-}
-const series = seriesOf(facts).map(({ name, series: all }) => ({ name,
-  series: all.map(({ unit, points }) => ({ unit: unitOf(unit), values: points.map(({ value }) => value && Math.round(value * 100) / 100) })) }));
-const table = seriesOf(facts).flatMap((plot) => plot.series).flatMap(({ points }) => points.map(({ quantity }) => measured(quantity)));
-console.log(JSON.stringify({ said, series, table }));
+const records = JSON.parse(readFileSync(0, "utf8")).map((entry, index) =>
+  ({ ...entry, recordId: String(index), source: "hospital", recordedMs: 0, confirmed: true }));
+const [en, de] = ["en-US", "de-DE"].map((locale) => buildChart(records, { locale, audience: "patient", timeZone: "UTC" }));
+const describe = (chart) => records.map(({ recordId }) => {
+  const { date, typeLabel, title, value, warnings, facts } = chart.entry(recordId);
+  return { date: date?.day ?? "", kind: typeLabel, title, value, warnings: warnings.map(({ text }) => text), lines: facts.map(({ label, text }) => [label, text]) };
+});
+const series = en.series.filter(({ plottable }) => plottable).map(({ title, unit, points }) =>
+  ({ title, unit, values: points.map(({ value }) => value && Math.round(value * 100) / 100) }));
+const table = de.series.flatMap(({ points }) => points.map(({ text }) => text));
+console.log(JSON.stringify({ said: { en: describe(en), de: describe(de) }, series, table }));

@@ -95,16 +95,16 @@ def test_records_are_told_in_plain_words(words: Words) -> None:
         "kind": "Test result or measurement",
         "title": "Blood pressure",
         "value": "121.2 over 79.6 mmHg",
-        "lines": [["Please note", "it is not final"]],
+        "warnings": ["Preliminary"],
+        "lines": [["Date", "May 2024"]],
     }
-    assert said[2] == {
-        "date": "May 12, 2024",  # the day that it was where it was written
-        "kind": "Prescription",
-        "title": SCRIPT,
-        "value": "",
-        "lines": [["How to take it", "0.5 tablet, 2 times a day, only if needed"]],
-    }
-    assert (said[3]["title"], said[3]["lines"]) == ("Peanut", [["Warning", "it can be dangerous"]])
+    assert [said[2][key] for key in ("date", "kind", "title", "value")] == [
+        "May 12, 2024",  # the day that it was where it was written
+        "Prescription",
+        SCRIPT,
+        "0.5 tablet, 2 times a day, only if needed",
+    ]
+    assert (said[3]["title"], said[3]["warnings"]) == ("Peanut", ["High risk"])
 
 
 def test_numbers_in_other_units_are_drawn_in_the_newest(words: Words) -> None:
@@ -115,7 +115,7 @@ def test_numbers_in_other_units_are_drawn_in_the_newest(words: Words) -> None:
     ]
     given.append({**weight("2022-01-01", 1, "kg"), "status": "entered-in-error"})
     drawn = words([{"resource": one} for one in given])["series"]
-    assert drawn == [{"name": "weight", "series": [{"unit": "lb", "values": [220.46, 220]}]}]
+    assert drawn == [{"title": "Weight", "unit": "lb", "values": [220.46, 220]}]
 
 
 @pytest.mark.parametrize(
@@ -231,10 +231,25 @@ DOSAGES = [
     ),
     (
         [AS_NEEDED],
-        "250 \N{EN DASH} 500 mg every 4 to 6 hours, oral, only if needed for pain, at most 2,000 mg / 24 h",
-        "250 \N{EN DASH} 500 mg alle 4 bis 6 Stunden, oral, nur bei Bedarf (pain), höchstens 2.000 mg / 24 h",
+        "250 to 500 mg every 4 to 6 hours, oral, only if needed for pain, at most 2000 mg in 24 hours",
+        "250 bis 500 mg alle 4 bis 6 Stunden, oral, nur bei Bedarf (pain), höchstens 2000 mg je 24 Stunden",
     ),
-    ([step(**DAILY) | {"text": "1-0-0"}], "1-0-0", "1-0-0"),
+    ([step(**DAILY) | {"text": "1-0-0"}], "1-0-0 (15 mg, once a day)", "1-0-0 (15 mg, einmal am Tag)"),
+    (
+        [step(**DAILY, when=["PHS"])],
+        "15 mg, once a day, after sleep",
+        "15 mg, einmal am Tag, nach dem Schlafen",
+    ),
+    (
+        [step() | {"timing": {"event": ["2026-01-05"]}}],
+        "15 mg, on January 5, 2026",
+        "15 mg, am 5. Januar 2026",
+    ),
+    (
+        [step() | {"timing": {"code": {"coding": [{"code": "QOD"}]}}}],
+        "15 mg every 2 days",
+        "15 mg alle 2 Tage",
+    ),
 ]
 UNSUPPORTED_DOSAGES = [
     step(frequency=2),
@@ -244,12 +259,9 @@ UNSUPPORTED_DOSAGES = [
     step(frequency=1, period=1, periodUnit="wk", dayOfWeek=["mon", "thu"]),
     step(**DAILY, dayOfWeek=["someday"]),
     step(**DAILY, when=["MORN", "EVE"]),
-    step(**DAILY, when=["PHS"]),
     step(**DAILY, when=["MORN"], offset=30),
     step(**DAILY, boundsRange={"low": {"value": 3}}),
     step(**DAILY) | {"modifierExtension": [{"url": "https://example.org/skip"}], "text": "daily"},
-    step() | {"timing": {"event": ["2026-01-05"]}},
-    step() | {"timing": {"code": {"coding": [{"code": "QOD"}]}}},
     step() | {"timing": "weekly"},
 ]
 
@@ -259,7 +271,7 @@ def dosage_texts(words: Words, dosages: list[Any]) -> list[tuple[str, ...]]:
     requests = [{"resourceType": "MedicationRequest", "dosageInstruction": steps} for steps in dosages]
     output = words([{"resource": request} for request in requests])["said"]
     pairs = zip(output["en"], output["de"], strict=True)
-    return [tuple(" ".join(record["lines"][0][1].split()) for record in pair) for pair in pairs]
+    return [tuple(" ".join(record["value"].split()) for record in pair) for pair in pairs]
 
 
 def test_a_dosage_is_shown_as_it_was_ordered(words: Words) -> None:
@@ -299,7 +311,7 @@ def test_results_keep_their_digits_comparators_and_meaning(words: Words) -> None
 
 def test_an_order_not_to_take_a_medication_keeps_its_warning(words: Words) -> None:
     [record] = english(words, {"resourceType": "MedicationRequest", "doNotPerform": True})
-    assert record["lines"] == [["Warning", "do not take this"]]
+    assert "Do not give or take" in record["warnings"]
 
 
 def test_the_table_of_a_series_shows_the_recorded_values(words: Words) -> None:
@@ -311,5 +323,5 @@ def test_a_result_with_a_comparator_is_in_the_table_but_is_not_drawn(words: Word
     results = [weight(f"202{year}-01-01", 100 + year, "kg") for year in range(3)]
     results[2]["valueQuantity"]["comparator"] = ">"
     found = words([{"resource": result} for result in results])
-    assert found["series"][0]["series"][0]["values"] == [100, 101, None]
+    assert found["series"][0]["values"] == [100, 101, None]
     assert found["table"] == ["100 kg", "101 kg", "mehr als 102 kg"]

@@ -13,9 +13,9 @@ import { addTexts } from "./parts/language.js";
 /**
  * @typedef {"patient" | "staff" | "everybody"} Who
  * @typedef {{name: string, element: string, load: () => Promise<unknown>, isOwn?: boolean, isHidden?: boolean, isOffline?: boolean,
- *   isFor?: (session: import("../client/session.js").Session) => Promise<boolean>}} Listed `isHidden`: not in the
+ *   group?: string, isFor?: (session: import("../client/session.js").Session) => Promise<boolean>}} Listed `isHidden`: not in the
  *   navigation, other pages lead there. `isOwn`: about who is logged in, also where they speak for others. `isOffline`: opens without
- *   a node, then with no session. `isFor`: whether somebody gets it at all
+ *   a node, then with no session. `isFor`: whether somebody gets it at all. `group`: the menu entry that the page shares with others (menu.ts)
  * @typedef {{pages: Listed[], texts?: Record<string, Record<string, any>>}} Area `texts` are left out where they are among the shell's
  *   (`texts/`), or come with the pages themselves
  * @typedef {Partial<Record<Who, () => Promise<Area>>>} Areas
@@ -23,7 +23,8 @@ import { addTexts } from "./parts/language.js";
 
 /**
  * What an application's `index.js` has: its areas, and what it has to do with rewards (`parts/earning.js`).
- * @typedef {Areas & {rewards?: string, earning?: () => Promise<{earningKey: (given: string | Uint8Array) => any}>}} Brought
+ * @typedef {Areas & {rewards?: string, earning?: () => Promise<{earningKey: (given: string | Uint8Array) => any}>,
+ *   medications?: () => Promise<import("./chart/prescriptions.ts").MedicationsModule>}} Brought
  */
 
 /** @type {Areas} */
@@ -46,14 +47,16 @@ export async function pagesFor(who, session = null) {
   const own = [OWN, EMERGENCY].flatMap((one) => (one[who] ? [pagesOf(one[who], session)] : []));
   const theirs = bringing.filter(({ name }) => !runs || runs.has(name)).map(async ({ name, areas }) => {
     try {
-      return await pagesOf(areas[who], session);
+      const pages = await pagesOf(areas[who], session);
+      return who === "patient" ? pages.map((page) => ({ group: "services", ...page })) : pages;
     } catch (error) {
       if (error instanceof Refused) throw error;
       console.error(`the pages of the application ${name}:`, error); // nobody is kept from the others by one that is broken
       return [];
     }
   });
-  return (await Promise.all([...own, ...theirs])).flat();
+  // An application's page replaces the portal's page of the same name, and keeps its position.
+  return [...new Map((await Promise.all([...own, ...theirs])).flat().map((page) => [page.name, page])).values()];
 }
 
 /** @param {() => Promise<Area>} area @param {import("../client/session.js").Session | null} session */

@@ -44,7 +44,8 @@ async function single() {
   const [script, style] = [await bundle("main.js"), await bundle("style.css")];
   const hashed = (text) => `'sha256-${createHash("sha256").update(text).digest("base64")}'`;
   const policy = ["default-src 'none'", `script-src ${hashed(script)} 'wasm-unsafe-eval'`, `style-src ${hashed(style)}`, "img-src data:",
-    "worker-src blob:", "connect-src https: http://localhost:* http://127.0.0.1:*", "base-uri 'none'", "form-action 'none'"].join("; ");
+    "worker-src blob:", "connect-src https: wss: http://localhost:* ws://localhost:* http://127.0.0.1:* ws://127.0.0.1:*",
+    "base-uri 'none'", "form-action 'none'"].join("; ");
   const parts = [`<meta http-equiv="Content-Security-Policy" content="${policy}">`, '<meta id="one-file">', `<style>${style}</style>`];
   for (const worker of workers) {
     parts.push(`<script type="text/plain" id="worker-${worker.out.slice(8)}">${await bundle(worker.in, "iife")}</script>`);

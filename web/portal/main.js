@@ -9,6 +9,7 @@ import { genesisText, nodeAddress } from "./parts/node.js";
 import { Part } from "./parts/part.js";
 import "./parts/refusal.js";
 import { pagesFor } from "./areas.js";
+import { mainMenu } from "./menu.ts";
 import { routeOf } from "./route.js";
 import "./welcome.js";
 
@@ -206,8 +207,7 @@ class Portal extends Part {
 
   #navigation() {
     return html`<nav id="navigation" class=${this.menu ? "open" : ""} aria-label=${t("shell.menu")}>
-      ${this.pages.filter((page) => !page.isHidden).map((page) => html`<a href="#/${page.name}" aria-current=${page === this.#page ? "page" : "false"}>
-        ${t(`${page.name}.nav`)}</a>`)}
+      ${mainMenu(this.pages, this.#page)}
     </nav>`;
   }
 

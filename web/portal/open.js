@@ -11,10 +11,9 @@ import { t } from "./parts/language.js";
 import { genesisText, nodeAddress } from "./parts/node.js";
 import { Part } from "./parts/part.js";
 import "./parts/refusal.js";
-import "./open-summary.js";
-import "./pages/records.js";
-import { savePage } from "./pages/records-files.js";
-import { readingOf } from "./pages/records-reading.js";
+import { savePage } from "./chart/saved-page.ts";
+import "./chart/view.ts";
+import { walletSource } from "./records/wallet-source.ts";
 
 /** So often the page looks whether the link still stands. */
 const LOOK_EVERY_MS = 10_000;
@@ -139,26 +138,23 @@ class Open extends Part {
   }
 
   #records() {
-    const { session, home, patient, name, label } = this.shared;
+    const { name, label } = this.shared;
+    const source = walletSource(this.shared);
     const title = t("open.records", { name });
+    const actions = html`<button class="quiet" ?disabled=${this.busy} @click=${() => this.#save(title)}>${t("open.save")}</button>
+      <button class="quiet" @click=${() => this.close()}>${t("open.close")}</button>`;
     return html`<header class="title"><h1 tabindex="-1">${title}</h1>
         <p class="lead">${t("open.records.lead", { name, label, date: new Date(this.link.until) })}</p></header>
-      <div class="buttons first">
-        <button class="second" ?disabled=${this.busy} @click=${() => this.#save(title)}>${t("open.save")}</button>
-        <button class="quiet" @click=${() => this.close()}>${t("open.close")}</button>
-      </div>
-      <p class="soft">${t("open.you", { name })}</p>
-      <cs-open-summary .shared=${this.shared}></cs-open-summary>
-      <cs-records .session=${session} .home=${home} .patient=${patient} .isShared=${true}></cs-records>`;
+      <cs-chart-view .source=${source} .known=${{ name }} .additions=${{ actions }}></cs-chart-view>`;
   }
 
   async #save(title) {
     const { shared } = this;
-    const reading = readingOf(shared);
+    const source = walletSource(shared);
     this.busy = true;
-    await reading.whole.catch(() => {}); // the records say themselves where they end too early
+    await source.whenLoaded();
     this.busy = false;
-    if (this.shared === shared) await savePage(shared.session, reading, { title, file: "shared-records" });
+    if (this.shared === shared) await savePage(source, "shared-records", { title, withSensitive: true });
   }
 }
 customElements.define("cs-open", Open);

@@ -1,7 +1,8 @@
 // The page's heading and its element, which is made anew for another page, path or patient.
 
 import { html, nothing } from "lit";
-import { about } from "./parts/language.js";
+import { subMenu } from "./menu.ts";
+import { about, has } from "./parts/language.js";
 import { Part } from "./parts/part.js";
 import "./parts/refusal.js";
 import "./parts/whose.js";
@@ -38,8 +39,9 @@ class Place extends Part {
   render() {
     const { name, isOwn } = this.page;
     const isOthers = this.home && !isOwn && this.patient !== this.session.identity;
-    return html`<header class="title"><h1 tabindex="-1">${about(!isOthers, `${name}.title`)}</h1><p class="lead">${about(!isOthers, `${name}.lead`)}</p></header>
-      ${this.home && !isOwn ? html`<cs-whose .session=${this.session} .patient=${this.patient}></cs-whose>` : nothing}
+    return html`${subMenu(this.pages, this.page)}
+      <header class="title"><h1 tabindex="-1">${about(!isOthers, `${name}.title`)}</h1>${has(`${name}.lead`) ? html`<p class="lead">${about(!isOthers, `${name}.lead`)}</p>` : nothing}</header>
+      ${this.home && !isOwn ? html`<cs-whose .session=${this.session} .home=${this.home} .patient=${this.patient}></cs-whose>` : nothing}
       <cs-refusal .error=${this.refusal}></cs-refusal>
       <div class="page"></div>`;
   }

@@ -1,8 +1,6 @@
 // A day of readings, as the chart has it (applications/devices/chart.py): what was measured when, what is missing, and what an
 // institution wrote about it.
 
-import { concept } from "consilium-web/portal/pages/records-facts.js";
-
 const LOINC = "http://loinc.org";
 const PRESSURES = new Set(["8480-6", "8462-4"]);
 /** By their states: what counts nowhere. */
@@ -15,7 +13,7 @@ const SAMPLES_MAX = 100_000;
 
 /**
  * @typedef {{ms: number, value: number, comparator?: string, isLate: boolean}} Point
- * @typedef {import("consilium-web/portal/pages/records-facts.js").Concept} Concept
+ * @typedef {{key: string, code: any}} Concept `key` identifies the CodeableConcept `code`
  * @typedef {{concept: Concept, points: Point[]}} Series
  * @typedef {{key: string, isPressure: boolean, unit: string, series: Series[], gaps: [number, number][], target: number[] | null}} Measured
  *   what is drawn together, in one unit
@@ -35,13 +33,13 @@ export function dayOf(payload) {
   for (const one of observations) {
     const isLate = Boolean(one.issued);
     for (const { code, unit, points } of valuesOf(one)) {
-      const named = { ...concept(code) };
+      const named = conceptOf(code);
       const isPressure = PRESSURES.has(named.key);
-      const key = `${isPressure ? "pressure" : named.key || named.name} ${unit}`;
+      const key = `${isPressure ? "pressure" : named.key} ${unit}`;
       const together = found.get(key) ?? { key, isPressure, unit, series: [], gaps: [], target: GLUCOSE.has(named.key) ? TARGETS[unit] ?? null : null };
       found.set(key, together);
       let series = together.series.find((each) => each.concept.key === named.key);
-      if (!series) together.series.push((series = { concept: /** @type {Concept} */ (named), points: [] }));
+      if (!series) together.series.push((series = { concept: named, points: [] }));
       series.points.push(...points.map(([ms, value, comparator]) => ({ ms, value, ...(comparator && { comparator }), isLate })));
     }
   }
@@ -53,6 +51,12 @@ export function dayOf(payload) {
   }
   const told = page.section?.[0]?.text?.div ?? "";
   return { date, measured: [...found.values()], offsets: offsetsOf(observations), told: linesOf(told) };
+}
+
+/** @returns {Concept} */
+function conceptOf(code) {
+  const codings = Array.isArray(code?.coding) ? code.coding : [];
+  return { key: String((codings.find((one) => one?.system === LOINC) ?? codings[0])?.code ?? code?.text ?? ""), code };
 }
 
 const periodOf = ({ effectivePeriod }) => [Date.parse(effectivePeriod.start), Date.parse(effectivePeriod.end)];

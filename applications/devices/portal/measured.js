@@ -1,10 +1,12 @@
 // What a patient's devices measured at home, a day at a time: the newest first, `#/measured/2026-03-02` is another one.
 
 import { html, nothing } from "lit";
-import { number, t } from "consilium-web/portal/parts/language.js";
+import { unitText } from "consilium-web/clinical/datatypes.ts";
+import { describeResource } from "consilium-web/clinical/index.ts";
+import { locale, number, recordedDay, t } from "consilium-web/portal/parts/language.js";
 import "consilium-web/portal/parts/names.js";
-import { ReadingPage } from "consilium-web/portal/pages/records-page.js";
-import { dateOf, nameOf, unitOf } from "consilium-web/portal/pages/records-words.js";
+import { Page } from "consilium-web/portal/parts/page.js";
+import { SourceController, walletSource } from "consilium-web/portal/records/index.ts";
 import { clockOf, dayOf } from "./day.js";
 import "./plot.js";
 
@@ -14,20 +16,25 @@ const reading = ({ value, comparator = "" }) => `${comparator}${number(value)}`;
 /** Orders "<40" before "40", and "40" before ">40". */
 const rank = ({ comparator = "" }) => ["<", "<=", "", ">=", ">"].indexOf(comparator);
 
-class Measured extends ReadingPage {
+const nameOf = ({ code }) => describeResource({ resourceType: "Observation", code }, { locale: locale(), audience: "patient" }).title;
+
+class Measured extends Page {
+  controller = new SourceController(this, () => walletSource(this));
   /** By record: its day, or null. @type {Map<string, import("./day.js").Day | null>} */
   #days = new Map();
 
   view() {
-    const found = this.reading.entries.filter((one) => one.facts.kind === "Bundle").map((entry) => ({ entry, day: this.#dayOf(entry) }))
+    const source = walletSource(this);
+    const found = source.records.filter((one) => one.resource.resourceType === "Bundle").map((entry) => ({ entry, day: this.#dayOf(entry) }))
       .filter(({ day }) => day?.measured.length).sort((one, other) => (one.day.date < other.day.date ? 1 : -1));
     const dates = [...new Set(found.map(({ day }) => day.date))];
     const date = dates.includes(this.path[0]) ? this.path[0] : dates[0];
-    return html`${this.progress()}
-      ${date ? this.#day(date, dates, found.filter(({ day }) => day.date === date)) : this.reading.isDone ? html`<p>${t("measured.none")}</p>` : nothing}`;
+    return html`<cs-chart-status .source=${source}></cs-chart-status>
+      ${date ? this.#day(date, dates, found.filter(({ day }) => day.date === date)) : !source.loading && !source.failure ? html`<p>${t("measured.none")}</p>` : nothing}`;
   }
 
-  #dayOf({ record, payload }) {
+  /** @param {import("consilium-web/portal/records/index.ts").SourceRecord} entry */
+  #dayOf({ recordId: record, original: payload }) {
     if (!this.#days.has(record)) this.#days.set(record, dayOf(payload));
     return this.#days.get(record);
   }
@@ -35,17 +42,18 @@ class Measured extends ReadingPage {
   #day(date, dates, those) {
     return html`
       <label>${t("measured.day")} <select @change=${(event) => (location.hash = `#/measured/${event.target.value}`)}>
-        ${dates.map((one) => html`<option value=${one} ?selected=${one === date}>${dateOf(one)}</option>`)}</select></label>
+        ${dates.map((one) => html`<option value=${one} ?selected=${one === date}>${recordedDay(one)}</option>`)}</select></label>
       ${those.map(({ entry, day }) => html`
+        <cs-unconfirmed-actions .source=${walletSource(this)} .record=${entry}></cs-unconfirmed-actions>
         ${day.measured.map((one) => this.#measured(one, day))}
         <details class="background"><summary>${t("measured.told")}</summary>
-          <p class="from"><cs-name .session=${this.session} .id=${entry.author}></cs-name></p>
+          <p class="from"><cs-name .session=${this.session} .id=${entry.source}></cs-name></p>
           <ul>${day.told.map((line) => html`<li>${line}</li>`)}</ul></details>`)}`;
   }
 
   /** @param {import("./day.js").Measured} one @param {import("./day.js").Day} day */
   #measured(one, day) {
-    const unit = unitOf(one.unit);
+    const unit = unitText({ unit: one.unit });
     const title = one.isPressure ? t("records.plot.pressure") : nameOf(one.series[0].concept);
     const clock = (ms) => clockOf(day.offsets, ms);
     const late = one.series[0].points.filter(({ isLate }) => isLate).length;

@@ -2,13 +2,12 @@
 
 import { html, nothing } from "lit";
 import { isAway } from "consilium-web/client/refused.js";
-import { dosageText } from "consilium-web/portal/pages/records-dosage.js";
 import { day, t } from "consilium-web/portal/parts/language.js";
 import { Part } from "consilium-web/portal/parts/part.js";
 import "consilium-web/portal/parts/refusal.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 import { sign } from "consilium-web/portal/parts/sign.js";
-import { amount } from "./words.js";
+import { amount, dosageText } from "./words.js";
 
 class Filling extends Part {
   static properties = { session: { attribute: false }, shown: { attribute: false }, act: { attribute: false }, done: { state: true },

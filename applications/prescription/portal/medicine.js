@@ -1,7 +1,6 @@
 // One prescription: the code that a pharmacy is shown, what the doctor says, what was given, and what the patient can do with it.
 
 import { html, nothing } from "lit";
-import { dosageText } from "consilium-web/portal/pages/records-dosage.js";
 import { t } from "consilium-web/portal/parts/language.js";
 import { when } from "consilium-web/portal/parts/marks.js";
 import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
@@ -14,7 +13,7 @@ import { allow, cancel, pharmacies } from "./acting.js";
 import { saidOf } from "./finding.js";
 import { forget } from "./keeping.js";
 import { readSlip } from "./slip.js";
-import { amount, became, isOpen, left } from "./words.js";
+import { amount, became, dosageText, isOpen, left } from "./words.js";
 
 const DAY_MS = 86_400_000;
 

@@ -7,5 +7,5 @@ export const texts = { en, de };
 
 /** @type {import("consilium-web/portal/areas.js").Listed[]} */
 export const pages = [
-  { name: "medicines", element: "cs-medicines", load: () => import("./medicines.js"), isOwn: true },
+  { name: "medicines", group: "medicines", element: "cs-medicines", load: () => import("./medicines.js") },
 ];

@@ -1,6 +1,7 @@
 // What became of a prescription, in a sentence for whom it was written.
 
-import { has, number, t } from "consilium-web/portal/parts/language.js";
+import { describeResource } from "consilium-web/clinical/index.ts";
+import { has, locale, number, t } from "consilium-web/portal/parts/language.js";
 import { name, sentence } from "consilium-web/portal/parts/sentence.js";
 
 /** "20 tablets" @param {number} value @param {string} unit */
@@ -8,6 +9,9 @@ export function amount(value, unit) {
   if (has(`medicines.unit.${unit}`)) return t(`medicines.unit.${unit}`, { count: value });
   return unit === "1" ? number(value) : `${number(value)} ${unit}`.trim();
 }
+
+/** Returns a prescription's dosage, or a notice if it cannot be expressed completely. @param {unknown} dosageInstruction */
+export const dosageText = (dosageInstruction) => describeResource({ resourceType: "MedicationRequest", dosageInstruction }, { locale: locale() }).value;
 
 /** Whether it can still be fetched. @param {import("./finding.js").Found} found */
 export const isOpen = ({ state, text, timeMs }) => ["issued", "claimed"].includes(state.state) && (!text || timeMs < text.limits.untilMs);

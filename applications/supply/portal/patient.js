@@ -7,5 +7,5 @@ export const texts = { en, de };
 
 /** @type {import("consilium-web/portal/areas.js").Listed[]} */
 export const pages = [
-  { name: "packs", element: "cs-packs", load: () => import("./packs.js"), isOwn: true },
+  { name: "packs", group: "medicines", element: "cs-packs", load: () => import("./packs.js"), isOwn: true },
 ];

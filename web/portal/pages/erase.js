@@ -3,16 +3,16 @@
 import { html, nothing } from "lit";
 import { generalOf } from "../../client/consents.js";
 import { erase, erasureCertificate, erasures } from "../../client/erasure.js";
+import { staticContext } from "../chart/context.ts";
+import { entryLine } from "../chart/entry.ts";
 import { about, day, t } from "../parts/language.js";
 import { verified, when } from "../parts/marks.js";
 import "../parts/names.js";
 import { Page } from "../parts/page.js";
 import { sign } from "../parts/sign.js";
 import { calledHere } from "../parts/whose.js";
-import "./records-entry.js";
-import { forgetReading, readingOf } from "./records-reading.js";
+import { walletSource } from "../records/wallet-source.ts";
 import { save } from "./records-saving.js";
-import { kindOf, wordsOf } from "./records-words.js";
 
 const REASONS = ["consent-withdrawn", "recorded-in-error", "no-longer-needed", "objected", "unlawful"];
 
@@ -25,16 +25,18 @@ class ErasePage extends Page {
     this.problem = null;
     /** @type {Awaited<ReturnType<typeof erasures>>} */
     this.past = [];
-    /** The record that the address names. @type {import("./records-reading.js").Entry | undefined} */
+    /** The record that the address names. @type {import("../chart/context.ts").PortalEntry | undefined} */
     this.entry = undefined;
   }
 
   async load() {
     this.past = await erasures(this.session, this.patient);
     if (!this.path[0]) return;
-    this.reading = readingOf(this);
-    await this.reading.whole;
-    this.entry = this.reading.entries.find((one) => one.record === this.path[0]);
+    const source = walletSource(this);
+    await source.whenLoaded();
+    this.context = await staticContext(source, true);
+    this.entry = this.context.chart.entry(this.path[0]);
+    if (!this.entry && source.failure) throw source.failure;
   }
 
   view() {
@@ -51,8 +53,8 @@ class ErasePage extends Page {
   #one() {
     if (!this.entry) return html`<p>${t("erase.gone")}</p>`;
     return html`<h2>${t("erase.one")}</h2>
-      <ul class="entries"><li><cs-entry .entry=${this.entry} .find=${this.reading.finding(true)}></cs-entry></li></ul>
-      <div class="buttons"><button class="danger" @click=${() => this.#ask({ records: [this.entry.record] }, "one")}>${t("erase.one.button")}</button></div>`;
+      <div class="card"><ul class="lines">${entryLine(this.context, this.entry)}</ul></div>
+      <div class="buttons"><button class="danger" @click=${() => this.#ask({ records: [this.entry.recordId] }, "one")}>${t("erase.one.button")}</button></div>`;
   }
 
   /** @param {{records?: string[]}} what @param {"one" | "all"} scope */
@@ -62,7 +64,7 @@ class ErasePage extends Page {
     const means = ["closed", scope, "holders", "kept", "read", "copy"];
     const done = await sign({
       title: t(`erase.${scope}.ask`), button: t(scope === "all" ? "erase.yes.all" : "erase.yes"), danger: true,
-      shows: html`${whose}${what.records ? html`<p><b>${wordsOf(this.entry.facts).title || kindOf(this.entry.facts.kind)}</b></p>` : nothing}
+      shows: html`${whose}${what.records ? html`<p><b>${this.entry.title}</b></p>` : nothing}
         <p>${t("erase.sure")}</p>
         <ul>${means.map((one) => html`<li>${about(this.isOwn, `erase.means.${one}`)}</li>`)}</ul>
         <label>${t("erase.why")} <select name="basis">${REASONS.map((one) => html`<option value=${one}>${t(`erase.why.${one}`)}</option>`)}</select></label>
@@ -74,7 +76,7 @@ class ErasePage extends Page {
       },
     });
     if (!done) return;
-    forgetReading(this);
+    walletSource(this).refresh();
     location.hash = "#/erase";
     this.reload();
   }

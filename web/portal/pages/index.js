@@ -3,12 +3,14 @@
 
 /** @type {import("../areas.js").Listed[]} */
 export const pages = [
-  { name: "records", element: "cs-records", load: () => import("./records.js") },
-  { name: "sharing", element: "cs-sharing", load: () => import("./sharing.js") },
-  { name: "links", element: "cs-links", load: () => import("./links.js"), isOwn: true },
-  { name: "access", element: "cs-access", load: () => import("./access.js") },
-  { name: "notices", element: "cs-notices", load: () => import("./notices.js") },
-  { name: "download", element: "cs-download", load: () => import("./download.js") },
-  { name: "erase", element: "cs-erase", load: () => import("./erase.js") },
-  { name: "wallet", element: "cs-wallet", load: () => import("./wallet.js"), isOwn: true },
+  { name: "home", element: "cs-home", load: () => import("../chart/patient-pages.ts") },
+  { name: "records", element: "cs-records", load: () => import("../chart/patient-pages.ts") },
+  { name: "medicines", group: "medicines", element: "cs-medications", load: () => import("../chart/patient-pages.ts") },
+  { name: "sharing", group: "privacy", element: "cs-sharing", load: () => import("./sharing.js") },
+  { name: "links", group: "privacy", element: "cs-links", load: () => import("./links.js"), isOwn: true },
+  { name: "access", group: "privacy", element: "cs-access", load: () => import("./access.js") },
+  { name: "notices", group: "privacy", element: "cs-notices", load: () => import("./notices.js") },
+  { name: "wallet", group: "settings", element: "cs-wallet", load: () => import("./wallet.js"), isOwn: true },
+  { name: "download", group: "settings", element: "cs-download", load: () => import("../chart/download-page.ts") },
+  { name: "erase", group: "settings", element: "cs-erase", load: () => import("./erase.js") },
 ];

@@ -6,11 +6,14 @@ const ENDINGS = { "application/fhir+json": "json", "application/json": "json", "
   "application/msword": "doc", "application/vnd.openxmlformats-officedocument.wordprocessingml.document": "docx",
   "application/vnd.consilium.erasure": "erasure" };
 
+/** @param {string} name without its ending @param {string} media its media type */
+export const fileName = (name, media) =>
+  `${name.replace(/[^\p{L}\p{N}_ -]/gu, "").trim().slice(0, 100) || "document"}.${ENDINGS[media.split(";")[0].trim()] ?? "bin"}`;
+
 /** @param {Blob | Uint8Array | string} content @param {string} media its media type @param {string} name without its ending */
 export function save(content, media, name) {
-  const ending = ENDINGS[media.split(";")[0].trim()] ?? "bin";
   // The type of the address is neutral: a browser saves it, and never shows it as a page of this site.
   const url = URL.createObjectURL(new Blob([/** @type {BlobPart} */ (content)], { type: "application/octet-stream" }));
-  Object.assign(document.createElement("a"), { href: url, download: `${name.replace(/[^\p{L}\p{N}_ -]/gu, "").trim().slice(0, 100) || "document"}.${ending}` }).click();
+  Object.assign(document.createElement("a"), { href: url, download: fileName(name, media) }).click();
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }

@@ -15,7 +15,7 @@ const ALL_DIGITS = { maximumSignificantDigits: 15 };
 export const LANGUAGES = { en: "English", de: "Deutsch" };
 
 /** The language as it is written where the reader is: "en-GB" has other dates than "en-US". */
-const place = () => navigator.languages.find((one) => one.slice(0, 2) === chosen) ?? chosen;
+export const locale = () => navigator.languages.find((one) => one.slice(0, 2) === chosen) ?? chosen;
 
 /** Words of pages that are loaded later, in every language. @param {Record<string, Record<string, any>>} texts */
 export function addTexts(texts) {
@@ -88,8 +88,8 @@ function written(value) {
 // What writes them is made once: that takes longer than to use it a thousand times.
 const writers = new Map();
 function writer(kind, how) {
-  const key = `${place()} ${kind.name} ${JSON.stringify(how)}`;
-  if (!writers.has(key)) writers.set(key, new kind(place(), how));
+  const key = `${locale()} ${kind.name} ${JSON.stringify(how)}`;
+  if (!writers.has(key)) writers.set(key, new kind(locale(), how));
   return writers.get(key);
 }
 
@@ -98,6 +98,13 @@ export const number = (value, how = Number.isInteger(value) ? undefined : ALL_DI
 
 /** "24 December 2026" @param {Date | number} when @returns {string} */
 export const day = (when) => writer(Intl.DateTimeFormat, { dateStyle: "long" }).format(when);
+
+/** Formats a date as precisely as it was recorded: "2019", "May 2019" or "12 May 2019". @param {string} recorded @returns {string} */
+export function recordedDay(recorded) {
+  const [year, month, date] = recorded.slice(0, 10).split("-").map(Number);
+  const noon = new Date(year, (month || 1) - 1, date || 1, 12);
+  return date ? day(noon) : writer(Intl.DateTimeFormat, month ? { year: "numeric", month: "long" } : { year: "numeric" }).format(noon);
+}
 
 /** "24 December 2026 at 14:03" @param {Date | number} when @returns {string} */
 export const moment = (when) => writer(Intl.DateTimeFormat, { dateStyle: "long", timeStyle: "short" }).format(when);

@@ -18,8 +18,26 @@ function called() {
   }
 }
 
+/** The key under which the wallet's home keeps, encrypted, the names that the charts of those people give. */
+const CHART_NAMES = "chart-names";
+/** @type {WeakMap<object, Record<string, string>>} */
+const chartNames = new WeakMap();
+const learnt = new EventTarget();
+
+/**
+ * Remembers the name in a chart, so that the list of people can show it before that chart is opened again.
+ * @param {import("../../client/session.js").Session} session @param {import("../home.js").Home} home @param {string} id @param {string} name
+ */
+export function learnName(session, home, id, name) {
+  if (!name || chartNames.get(session)?.[id] === name) return;
+  chartNames.set(session, { ...chartNames.get(session), [id]: name });
+  home.keepThings(CHART_NAMES, (before) => ({ ...before, [id]: name })).catch(() => {}); // The next visit learns it again.
+  learnt.dispatchEvent(new Event("name"));
+}
+
 /** What the reader calls somebody for whom they speak. @param {import("../../client/session.js").Session} session @param {string} id */
-export const calledHere = async (session, id) => called()[id] || t("whose.nameless", { id: (await nameOf(session, id)).short });
+export const calledHere = async (session, id) =>
+  called()[id] || chartNames.get(session)?.[id] || t("whose.nameless", { id: (await nameOf(session, id)).short });
 
 class Whose extends Part {
   static properties = { session: { attribute: false }, patient: { attribute: false }, others: { state: true } };
@@ -28,6 +46,8 @@ class Whose extends Part {
     super();
     /** @type {any} */
     this.session = null;
+    /** @type {import("../home.js").Home} */
+    this.home = null;
     this.patient = "";
     /** @type {{id: string, name: string}[]} */
     this.others = [];
@@ -35,8 +55,17 @@ class Whose extends Part {
 
   connectedCallback() {
     super.connectedCallback();
-    this.#find().catch(() => {}); // whoever speaks for nobody misses nothing, and the page says what is wrong
+    chartNames.set(this.session, { ...this.home.things(CHART_NAMES), ...chartNames.get(this.session) });
+    learnt.addEventListener("name", this.#refresh);
+    this.#refresh();
   }
+
+  disconnectedCallback() {
+    super.disconnectedCallback();
+    learnt.removeEventListener("name", this.#refresh);
+  }
+
+  #refresh = () => this.#find().catch(() => {}); // whoever speaks for nobody misses nothing, and the page says what is wrong
 
   async #find() {
     const all = await speaksFor(this.session);
@@ -46,7 +75,7 @@ class Whose extends Part {
   render() {
     if (!this.others.length) return nothing;
     const isOther = this.patient !== this.session.identity;
-    const isCalled = Boolean(called()[this.patient]);
+    const isCalled = Boolean(called()[this.patient] || chartNames.get(this.session)?.[this.patient]);
     const naming = html`<label>${t("whose.called")}<input maxlength="60" autocomplete="off" .value=${called()[this.patient] ?? ""}
       @change=${(event) => this.#call(event.target.value.trim())}></label>`;
     return html`<div class="whose"><label>${t("whose.label")}

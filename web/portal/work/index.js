@@ -8,7 +8,7 @@ export const texts = { en, de };
 /** @type {import("../areas.js").Listed[]} */
 export const pages = [
   { name: "patients", element: "cs-patients", load: () => import("./patients.js") },
-  { name: "chart", element: "cs-chart", load: () => import("./chart.js"), isHidden: true },
+  { name: "chart", element: "cs-chart", load: () => import("../chart/clinician-page.ts"), isHidden: true },
   { name: "handover", element: "cs-handover", load: () => import("./handover.js") },
   { name: "note", element: "cs-note", load: () => import("./note.js"), isHidden: true },
   { name: "glass", element: "cs-glass", load: () => import("./glass.js"), isHidden: true },

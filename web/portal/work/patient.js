@@ -1,9 +1,8 @@
 // Whose chart a page is about, as it stands above everything that is read, written and signed there.
 
 import { html, nothing } from "lit";
-import { t } from "../parts/language.js";
+import { recordedDay, t } from "../parts/language.js";
 import { short } from "../parts/names.js";
-import { dateOf } from "../pages/records-words.js";
 import { personOf, remembered } from "./chart-source.js";
 
 /** @typedef {import("./chart-source.js").Person} Person */
@@ -44,11 +43,11 @@ export async function patientOf(shift, room, id, asked = "") {
 /** @param {Person} person @param {unknown} [acts] what can be done with the chart */
 export const banner = ({ id, name, born, sex, numbers }, acts = nothing) => html`<div class="person" role="region" aria-label=${t("person.whose")}>
   <h2>${name || t("person.nameless")}</h2>
-  <p>${[born && t("person.born", { date: dateOf(born) }), sex && t(`person.sex.${sex}`), ...numbers.slice(0, NUMBERS_SHOWN)].filter(Boolean)
+  <p>${[born && t("person.born", { date: recordedDay(born) }), sex && t(`person.sex.${sex}`), ...numbers.slice(0, NUMBERS_SHOWN)].filter(Boolean)
     .map((one) => html`<span>${one}</span>`)}${numbers.length ? nothing : html`<span class="code">${short(id)}</span>`}</p>
   ${acts === nothing ? nothing : html`<div class="acts">${acts}</div>`}</div>`;
 
-/** Whoever has two windows open tells them apart by their tabs. A shared browser keeps titles, so no name is in them. @param {Person} person */
+/** Whoever has two windows open tells them apart by their tabs. A shared browser keeps titles, so no name is in them. @param {{id: string, name: string}} person */
 export function entitle({ id, name }) {
   const initials = name.split(/\s+/).filter(Boolean).map((word) => [...word][0]).join(" ");
   document.title = `${initials || short(id)} · Consilium`;

@@ -4,9 +4,8 @@
 import { html, nothing } from "lit";
 import { Refused } from "../../client/refused.js";
 import { camera } from "../parts/camera.js";
-import { t } from "../parts/language.js";
+import { recordedDay, t } from "../parts/language.js";
 import { Page } from "../parts/page.js";
-import { dateOf } from "../pages/records-words.js";
 import "./handover-waiting.js";
 import { idIn, personOf, remember } from "./chart-source.js";
 
@@ -74,7 +73,7 @@ class Patients extends Page {
       ${this.lists.length > 1 ? html`<p class="pick">${this.lists.map((one, at) => html`<a class="button quiet" href="#/patients/${one.resourceType}/${one.id}"
         aria-current=${id ? one.id === id && one.resourceType === type : at === 0}>${name(one)}</a>`)}</p>` : nothing}
       ${this.people?.length ? html`<ul class="people">${this.people.map((one) => html`<li><a href="#/chart/${one.id}">
-        <b>${one.name || t("person.nameless")}</b> ${one.born ? html`<span class="soft">${dateOf(one.born)}</span>` : nothing}</a></li>`)}</ul>`
+        <b>${one.name || t("person.nameless")}</b> ${one.born ? html`<span class="soft">${recordedDay(one.born)}</span>` : nothing}</a></li>`)}</ul>`
         : html`<p class="soft">${this.people ? t("patients.nobody") : t("shell.loading")}</p>`}`;
   }
 

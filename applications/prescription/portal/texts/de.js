@@ -1,8 +1,7 @@
 export default {
-  "medicines.nav": "Meine Medikamente",
-  "medicines.title": "Meine Medikamente",
-  "medicines.lead": "Was Ihnen verschrieben wurde, wie viel davon übrig ist, und der Code für die Apotheke.",
-  "medicines.none": "Hier ist noch kein Rezept.",
+  "medicines.open": "Rezept für {medicine}",
+  "medicines.for": "Ausgestellt für {name}.",
+  "medicines.unlisted": "Die Angaben dieser Rezepte ließen sich nicht laden. Sie fehlen daher in der Liste der Medikamente.",
   "medicines.add": "Rezept hinzufügen",
   "medicines.code": "Der Code auf dem Rezept",
   "medicines.where": "28 Buchstaben und Ziffern, die Sie in der Praxis auf Papier oder als Bild bekommen haben. Kleinbuchstaben und Leerzeichen schaden nicht.",

@@ -1,8 +1,7 @@
 export default {
-  "medicines.nav": "My medicines",
-  "medicines.title": "My medicines",
-  "medicines.lead": "What was prescribed for you, how much of it is left, and the code to show at a pharmacy.",
-  "medicines.none": "No prescription is here yet.",
+  "medicines.open": "Prescription for {medicine}",
+  "medicines.for": "Issued to {name}.",
+  "medicines.unlisted": "The details of these prescriptions could not be loaded, so they are missing from the list of medicines.",
   "medicines.add": "Add a prescription",
   "medicines.code": "The code on the slip",
   "medicines.where": "The 28 letters and digits that your doctor gave you on paper or as a picture. Capitals and spaces do not matter.",

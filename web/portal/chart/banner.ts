@@ -1,0 +1,89 @@
+// The banner says whose chart this is, and shows what a reader must know before anything else.
+
+import { html, nothing, type TemplateResult } from "lit";
+import type { Banner } from "../../clinical/index.ts";
+import { t } from "../parts/language.js";
+import type { ChartContext, PortalItem } from "./context.ts";
+import { badges, type Markup } from "./lines.ts";
+import { availabilityNote } from "./lists.ts";
+import { confirmedSeries, latest } from "./results.ts";
+
+/** More identifiers than this are behind a disclosure. */
+const IDENTIFIERS_SHOWN = 1;
+/** A longer name would cover the chart if it stayed on the screen. */
+const STICKY_NAME_CHARS_MAX = 80;
+
+export type Identity = Pick<Banner, "name" | "otherNames" | "age" | "sex" | "identifiers" | "deceased" | "warnings"> & { born: string };
+
+/** Renders the name and demographics. This part stays on the screen while a clinician scrolls. */
+export function identityBar(identity: Identity, actions: unknown = nothing): TemplateResult {
+  const { name, born, age, sex, identifiers, deceased } = identity;
+  const facts = [age, sex, born && t("chart.born", { date: born })].filter(Boolean);
+  return html`<div class="person ${name.length > STICKY_NAME_CHARS_MAX ? "long" : ""}" role="region" aria-label=${t("chart.whose")}>
+    <h2><bdi>${name || t("chart.nameless")}</bdi></h2>
+    <p>${deceased ? html`<span class="badge critical">${deceased}</span>` : nothing}${facts.map((fact) => html`<span>${fact}</span>`)}
+      ${identifiers.slice(0, IDENTIFIERS_SHOWN).map(({ label, value }) => html`<span><bdi>${label}</bdi> <bdi>${value}</bdi></span>`)}</p>
+    ${actions === nothing ? nothing : html`<div class="acts">${actions}</div>`}</div>`;
+}
+
+function chip(context: ChartContext, item: PortalItem, style: string, text = item.title): TemplateResult {
+  const { confirmed } = item.entry;
+  return html`<bdi class="badge ${confirmed ? style : "doubtful"}" title="${item.date.day} · ${context.sourceName(item.source)}"
+    >${text}${confirmed ? nothing : ` (${t("records.unconfirmed")})`}</bdi> `;
+}
+
+const group = (label: string, content: unknown): TemplateResult => html`<div><dt>${label}</dt><dd>${content}</dd></div>`;
+
+function allergies(context: ChartContext): TemplateResult {
+  const { current, negated, unconfirmed, contradictions, past } = context.chart.allergies;
+  const isCritical = (item: PortalItem) => item.warnings.some((warning) => warning.severity === "critical");
+  const chips = [
+    ...current.map((item) => chip(context, item, isCritical(item) ? "critical" : "warning")),
+    // "No known allergy" must not appear beside an allergy, even an unconfirmed one.
+    ...(current.length || unconfirmed.length ? [] : negated.map((item) =>
+      chip(context, item, "info", [item.title, ...item.warnings.map((warning) => warning.text)].join(" · ")))),
+    ...unconfirmed.map((item) => chip(context, item, "doubtful")),
+  ];
+  return group(t("chart.allergies"), html`${chips.length ? chips : html`<span class="soft">${availabilityNote(context, "allergies", !past.length) || t("chart.noCurrent", { count: past.length })}</span>`}
+    ${contradictions.length ? html`<span class="soft">${t("chart.contradictory")}</span>` : nothing}`);
+}
+
+/** Renders each test whose latest value is critical. */
+function criticalResults({ chart }: ChartContext): Markup {
+  const critical = [...confirmedSeries(chart, "results"), ...confirmedSeries(chart, "vitals")]
+    .filter((series) => latest(series).interpretation?.level === "critical");
+  if (!critical.length) return nothing;
+  return group(t("chart.critical"), critical.map((series) =>
+    html`<span class="badge critical"><bdi>${series.title}</bdi> <bdi>${latest(series).text}</bdi>, ${latest(series).date.day}</span> `));
+}
+
+function otherIdentity({ otherNames, identifiers }: Banner): Markup {
+  const others = identifiers.slice(IDENTIFIERS_SHOWN);
+  if (!others.length && !otherNames.length) return nothing;
+  return html`<details class="identifiers"><summary>${t("chart.identifiers")}</summary><ul>
+    ${otherNames.map((name) => html`<li><bdi>${name}</bdi></li>`)}
+    ${others.map(({ label, value }) => html`<li><bdi class="soft">${label}</bdi> <bdi>${value}</bdi></li>`)}</ul></details>`;
+}
+
+/** Renders the flags, allergies and implants that follow the name. */
+export function alertBar(context: ChartContext): TemplateResult {
+  const { banner } = context.chart;
+  const { flags, devices, warnings } = banner;
+  return html`<div class="alerts"><dl>
+      ${flags.length || warnings.length ? group(t("chart.flags"), [flags.map((item) => chip(context, item, "critical")), badges(warnings)]) : nothing}
+      ${allergies(context)}
+      ${criticalResults(context)}
+      ${devices.length ? group(t("chart.devices"), devices.map((item) => chip(context, item, "info"))) : nothing}</dl>
+    ${context.audience === "clinician" ? otherIdentity(banner) : nothing}</div>`;
+}
+
+/** Returns the identity that a chart records. What the page already knows fills its gaps. */
+export function identityOf(banner: Banner, known: Partial<Identity> = {}): Identity {
+  return {
+    ...banner,
+    name: banner.name || (known.name ?? ""),
+    born: banner.birthDate?.day ?? known.born ?? "",
+    sex: banner.sex || (known.sex ?? ""),
+    identifiers: banner.identifiers.length ? banner.identifiers : known.identifiers ?? [],
+  };
+}

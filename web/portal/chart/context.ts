@@ -1,0 +1,50 @@
+// What every part of a rendered chart needs to know: the records, the reader, and the page around it.
+
+import { buildChart, type Chart, type Entry, type ListItem } from "../../clinical/index.ts";
+import { addTexts, locale } from "../parts/language.js";
+import type { ChartSource, SourceRecord } from "../records/source.ts";
+import { loadNames, sourceName } from "./source-names.ts";
+import de from "./texts/de.ts";
+import en from "./texts/en.ts";
+
+addTexts({ en, de });
+
+export interface PortalRecord extends SourceRecord {
+  /** The page of the application that supplied the record, and what the application says about its state. */
+  link?: { href: string; label(): string; state(): unknown };
+}
+
+export type PortalChart = Chart<PortalRecord>;
+export type PortalEntry = Entry<PortalRecord>;
+export type PortalItem = ListItem<PortalRecord>;
+
+/** Patients and their representatives get everyday words. A guest with a link gets the clinician's words. */
+export type Audience = "clinician" | "patient";
+
+export interface ChartContext {
+  chart: PortalChart;
+  source: ChartSource;
+  audience: Audience;
+  /** True in a saved page, which has no scripts and therefore shows every entry expanded. */
+  isStatic: boolean;
+  /** True if the reader has hidden sensitive records, so that no list can claim to be complete. */
+  hidesSensitive: boolean;
+  sourceName(id: string): string;
+}
+
+const audienceOf = ({ reader }: ChartSource): Audience => (reader === "patient" || reader === "representative" ? "patient" : "clinician");
+
+export const isSensitive = (record: SourceRecord): boolean => record.categories.length > 0;
+
+/** Describes records for the reader of a source. */
+export function contextOf(source: ChartSource, records: readonly PortalRecord[], hidesSensitive: boolean): ChartContext {
+  const audience = audienceOf(source);
+  const chart = buildChart(hidesSensitive ? records.filter((record) => !isSensitive(record)) : records, { locale: locale(), audience });
+  return { chart, source, audience, isStatic: false, hidesSensitive, sourceName: (id) => sourceName(source.session, id) };
+}
+
+/** Describes the records that a source has now, for a page that is rendered only once. */
+export async function staticContext(source: ChartSource, withSensitive: boolean): Promise<ChartContext> {
+  await loadNames(source.session, source.records.map((record) => record.source));
+  return { ...contextOf(source, source.records, !withSensitive), isStatic: true };
+}

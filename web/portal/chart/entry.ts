@@ -1,0 +1,120 @@
+// Expandable lines. `<cs-entry>` shows one record, and `<cs-item>` shows all records about one medication, allergy or problem.
+
+import { html, nothing, type TemplateResult } from "lit";
+import { stringifyFhir } from "../../clinical/index.ts";
+import { t } from "../parts/language.js";
+import { Part } from "../parts/part.js";
+import { save } from "../pages/records-saving.js";
+import "../records/unconfirmed-actions.ts";
+import type { ChartContext, PortalEntry, PortalItem } from "./context.ts";
+import { attachments } from "./attachments.ts";
+import { entryFacts, entryHeading, itemHeading, resultTable, sourceText, type Markup } from "./lines.ts";
+
+/** A line that renders its details only while it is expanded, because a chart has thousands of lines. */
+class Expandable extends Part {
+  static override properties = { context: { attribute: false }, isOpen: { state: true } };
+  declare context: ChartContext;
+  declare isOpen: boolean;
+
+  protected disclosure(heading: unknown, details: () => unknown): TemplateResult {
+    const toggled = (event: Event) => (this.isOpen = (event.target as HTMLDetailsElement).open);
+    return html`<details class="line" @toggle=${toggled}><summary>${heading}</summary>
+      ${this.isOpen ? html`<div class="details">${details()}</div>` : nothing}</details>`;
+  }
+}
+
+class EntryElement extends Expandable {
+  static override properties = { ...Expandable.properties, entry: { attribute: false } };
+  declare entry: PortalEntry;
+
+  override render(): TemplateResult {
+    const { context, entry } = this;
+    return html`${this.disclosure(entryHeading(context, entry), () => entryDetails(context, entry, Boolean(entry.value)))}
+      ${entry.value ? nothing : resultTable(entry)}${lineActions(context, [entry])}`;
+  }
+}
+customElements.define("cs-entry", EntryElement);
+
+class ItemElement extends Expandable {
+  static override properties = { ...Expandable.properties, item: { attribute: false } };
+  declare item: PortalItem;
+
+  override render(): TemplateResult {
+    const { context, item } = this;
+    const details = () => (item.entries.length === 1 ? entryDetails(context, item.entry, true) : html`<ul class="lines">
+      ${item.entries.map((entry) => html`<li><cs-entry .context=${context} .entry=${entry}></cs-entry></li>`)}</ul>`);
+    return html`${this.disclosure(itemHeading(context, item), details)}${lineActions(context, item.entries)}`;
+  }
+}
+customElements.define("cs-item", ItemElement);
+
+class Disclosure extends Expandable {
+  static override properties = { ...Expandable.properties, heading: { attribute: false }, content: { attribute: false } };
+  declare heading: string;
+  declare content: () => unknown;
+
+  override render(): TemplateResult {
+    return this.disclosure(html`<span class="name-of">${this.heading}</span>`, this.content);
+  }
+}
+customElements.define("cs-disclosure", Disclosure);
+
+class FhirSource extends Expandable {
+  static override properties = { ...Expandable.properties, entry: { attribute: false } };
+  declare entry: PortalEntry;
+
+  override render(): TemplateResult {
+    const { entry } = this;
+    const toggled = (event: Event) => (this.isOpen = (event.target as HTMLDetailsElement).open);
+    const download = () => save(entry.record.original ?? stringifyFhir(entry.record.resource, 2), "application/fhir+json", `${entry.type}-${entry.recordId.slice(0, 8)}`);
+    return html`<details class="fhir" ?open=${entry.incomplete} @toggle=${toggled}><summary>${t("chart.fhir")}</summary>
+      ${this.isOpen ? html`${sourceText(entry)}<button class="link" @click=${download}>${t("chart.fhir.save")}</button>` : nothing}</details>`;
+  }
+}
+customElements.define("cs-source", FhirSource);
+
+/** Renders what must be reachable without expanding a line: links to prescriptions, and the decision on an unconfirmed record. */
+function lineActions(context: ChartContext, entries: PortalEntry[]): unknown[] {
+  return entries.map((entry) => {
+    const { link } = entry.record;
+    if (link) return html`<p class="linked"><a href=${link.href}>${link.label()}</a> <span class="soft">${link.state()}</span></p>`;
+    return entry.confirmed ? nothing : html`<cs-unconfirmed-actions .source=${context.source} .record=${entry.record}></cs-unconfirmed-actions>`;
+  });
+}
+
+/** Renders the records that belong to a record: the members of a panel, or what was recorded during an encounter. */
+function related(context: ChartContext, entry: PortalEntry): Markup {
+  const { chart } = context;
+  const isEncounter = entry.category === "encounters";
+  const members = isEncounter
+    ? chart.entries.filter((other) => other.encounterId === entry.recordId && !other.nested)
+    : [...new Set(entry.results.map((row) => row.recordId))].flatMap((id) => chart.entry(id) ?? []);
+  const others = members.filter((other) => other !== entry);
+  if (!others.length) return nothing;
+  return html`<p class="caption">${t(isEncounter ? "chart.during" : "chart.members")}</p>
+    <ul class="lines">${others.map((other) => entryLine(context, other))}</ul>`;
+}
+
+/** Renders the details of a record. Its FHIR source comes last, and is expanded only if the description is incomplete. */
+export function entryDetails(context: ChartContext, entry: PortalEntry, withResults: boolean): TemplateResult {
+  const { isFhir, link } = entry.record;
+  return html`${withResults ? resultTable(entry) : nothing}${attachments(context, entry)}${entryFacts(entry)}${related(context, entry)}
+    ${isFhir ? html`<cs-source .entry=${entry}></cs-source>` : nothing}
+    ${context.audience === "patient" && !link ? html`<p class="erase"><a href="#/erase/${entry.recordId}">${t("records.erase")}</a></p>` : nothing}`;
+}
+
+/** Renders a record as a list item. */
+export function entryLine(context: ChartContext, entry: PortalEntry): TemplateResult {
+  if (!context.isStatic) return html`<li data-record=${entry.recordId}><cs-entry .context=${context} .entry=${entry}></cs-entry></li>`;
+  return html`<li data-record=${entry.recordId}><div class="heading">${entryHeading(context, entry)}</div>
+    <div class="details">${resultTable(entry)}${attachments(context, entry)}${entryFacts(entry)}
+      ${entry.incomplete ? sourceText(entry)
+        : entry.omitted.length ? html`<details class="fhir"><summary>${t("chart.fhir")}</summary>${sourceText(entry)}</details>` : nothing}</div></li>`;
+}
+
+/** Renders a reconciled item as a list item. */
+export function itemLine(context: ChartContext, item: PortalItem): TemplateResult {
+  return html`<li data-record=${item.entry.recordId}>${context.isStatic
+    ? html`<div class="heading">${itemHeading(context, item)}</div>`
+    : html`<cs-item .context=${context} .item=${item}></cs-item>`}</li>`;
+}

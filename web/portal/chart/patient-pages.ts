@@ -1,0 +1,85 @@
+// The chart pages of a patient or representative: *Home*, *My records* (`#/records/results` opens a tab) and *My medicines*.
+
+import { html, nothing, type PropertyDeclarations, type TemplateResult } from "lit";
+import type { Session } from "../../client/session.js";
+import type { Home } from "../home.js";
+import { about, t } from "../parts/language.js";
+import { Part } from "../parts/part.js";
+import "../parts/refusal.js";
+import { learnName } from "../parts/whose.js";
+import { SourceController } from "../records/controller.ts";
+import type { ChartSource } from "../records/source.ts";
+import { walletSource } from "../records/wallet-source.ts";
+import type { PortalChart } from "./context.ts";
+import { news } from "./news.ts";
+import { loadPrescriptions, type Prescriptions } from "./prescriptions.ts";
+import type { Tab } from "./sections.ts";
+import { TABS, type Additions } from "./view.ts";
+
+const NO_PRESCRIPTIONS: Prescriptions = { records: [], unavailable: () => nothing };
+
+abstract class PatientPage extends Part {
+  static override properties: PropertyDeclarations = { prescriptions: { state: true } };
+
+  // The shell sets these before it attaches the page.
+  declare session: Session;
+  declare home: Home;
+  declare patient: string;
+  declare path: string[];
+  declare prescriptions: Prescriptions;
+
+  protected readonly controller = new SourceController(this, () => this.source);
+
+  protected get source(): ChartSource {
+    return walletSource(this);
+  }
+
+  protected get isOwn(): boolean {
+    return this.patient === this.session.identity;
+  }
+
+  override connectedCallback(): void {
+    super.connectedCallback();
+    this.prescriptions = NO_PRESCRIPTIONS;
+    // Prescriptions are kept with the wallet, so they belong to the person who logged in.
+    if (this.isOwn) void this.#loadPrescriptions();
+  }
+
+  async #loadPrescriptions(): Promise<void> {
+    this.prescriptions = { ...NO_PRESCRIPTIONS, unavailable: () => html`<p class="busy hidden" role="status">${t("shell.loading")}</p>` };
+    try {
+      const found = await loadPrescriptions(this.session, this.home);
+      this.prescriptions = found.records.length ? found : { ...found, records: NO_PRESCRIPTIONS.records };
+    } catch (error) {
+      this.prescriptions = { ...NO_PRESCRIPTIONS, unavailable: () => html`<p>${t("chart.prescriptions.failed")}</p>
+        <cs-refusal .error=${error} .retry=${() => this.#loadPrescriptions()}></cs-refusal>` };
+    }
+  }
+
+  protected chart(tab: Tab, hasTabs: boolean, introduction?: Additions["introduction"]): TemplateResult {
+    const { source, prescriptions } = this;
+    const isEmpty = !source.loading && !source.failure && !source.records.length && !source.large.length && !prescriptions.records.length;
+    const notice = isEmpty && tab !== "medications" ? html`<p>${about(this.isOwn, "records.none")}</p>` : nothing;
+    const described = ({ detail }: CustomEvent<PortalChart>) => this.isOwn || learnName(this.session, this.home, this.patient, detail.banner.name);
+    return html`<cs-chart-view .source=${source} tab=${tab} .hasTabs=${hasTabs} .extraRecords=${prescriptions.records}
+      .additions=${{ notice, introduction, medicationNotice: prescriptions.unavailable() }} @described=${described}></cs-chart-view>`;
+  }
+}
+
+customElements.define("cs-home", class extends PatientPage {
+  override render(): TemplateResult {
+    return this.chart("summary", false, news);
+  }
+});
+
+customElements.define("cs-records", class extends PatientPage {
+  override render(): TemplateResult {
+    return this.chart(TABS.patient.find((tab) => tab === this.path[0]) ?? TABS.patient[0], true);
+  }
+});
+
+customElements.define("cs-medications", class extends PatientPage {
+  override render(): TemplateResult {
+    return this.chart("medications", false);
+  }
+});

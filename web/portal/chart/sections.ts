@@ -1,0 +1,151 @@
+// The content of each tab of a chart.
+
+import { html, nothing, type TemplateResult } from "lit";
+import type { Category, Series } from "../../clinical/index.ts";
+import { has, t } from "../parts/language.js";
+import type { ChartContext, PortalEntry } from "./context.ts";
+import type { Markup } from "./lines.ts";
+import { availability, currentItems, entryList, itemLines, unconfirmedEntries, unconfirmedItems, type ListName } from "./lists.ts";
+import { byUrgency, confirmedSeries, latest, resultsTable } from "./results.ts";
+
+export type Tab =
+  | "summary" | "medications" | "allergies" | "results" | "problems" | "immunizations" | "documents" | "encounters" | "timeline";
+
+/** Opens another tab. A page without tabs passes null. */
+export type OpenTab = ((tab: Tab) => void) | null;
+
+const SUMMARY_RESULTS = 6;
+const SUMMARY_ENTRIES = 4;
+/** The timeline shows these categories only on request. */
+const ADMINISTRATIVE: Category[] = ["billing", "directory"];
+
+export const isClinical = (entry: PortalEntry): boolean => !entry.nested && !ADMINISTRATIVE.includes(entry.category);
+
+/** Returns a heading in the reader's words: a patient reads "Vaccinations" where a clinician reads "Immunizations". */
+export const label = ({ audience }: ChartContext, key: string): string =>
+  t(audience === "patient" && has(`chart.${key}.patient`) ? `chart.${key}.patient` : `chart.${key}`);
+
+function card(context: ChartContext, key: string, content: unknown, action: unknown = nothing): TemplateResult {
+  return html`<section class="card" data-section=${key}><header><h2>${label(context, key)}</h2>${action}</header>${content}</section>`;
+}
+
+const ofCategory = ({ chart }: ChartContext, category: Category): PortalEntry[] => chart.category(category).filter((entry) => !entry.nested);
+
+const optionalCard = (context: ChartContext, key: string, entries: PortalEntry[]): Markup =>
+  (entries.length ? card(context, key, entryList(context, entries)) : nothing);
+
+/** Returns documents, and reports that have a file. */
+const documents = ({ chart }: ChartContext): PortalEntry[] =>
+  chart.entries.filter((entry) => !entry.nested && (entry.category === "documents" || entry.attachments.length));
+
+const completeList = (context: ChartContext, kind: Category, entries: PortalEntry[], hasDays = false): TemplateResult =>
+  html`${entryList(context, entries, hasDays)}${availability(context, kind, !entries.length)}`;
+
+function reconciled(context: ChartContext, name: ListName): TemplateResult {
+  const { past } = context.chart[name];
+  return html`${card(context, `${name}.current`, currentItems(context, name))}
+    ${past.length ? card(context, `${name}.past`, itemLines(context, past)) : nothing}`;
+}
+
+/** Renders the first few entries, and counts the others. */
+function newest(context: ChartContext, kind: Category, entries: PortalEntry[]): TemplateResult {
+  const valid = entries.filter((entry) => !entry.voided);
+  return html`${entryList(context, valid.slice(0, SUMMARY_ENTRIES))}${remainder(valid.length - SUMMARY_ENTRIES)}${availability(context, kind, !valid.length)}`;
+}
+
+const remainder = (count: number): Markup => (count > 0 ? html`<p class="empty">${t("chart.more", { count })}</p>` : nothing);
+
+/** Renders the latest value of the first few tests, and of every test whose latest value is critical. */
+function latestResults(context: ChartContext, category: Series["category"]): TemplateResult {
+  const series = confirmedSeries(context.chart, category);
+  const all = category === "results" ? byUrgency(series) : series;
+  const shown = all.filter((one, index) => index < SUMMARY_RESULTS || latest(one).interpretation?.level === "critical");
+  const entries = ofCategory(context, category);
+  if (!all.length) return newest(context, category, entries);
+  return html`${resultsTable(context, shown)}${remainder(all.length - shown.length)}${unconfirmedEntries(context, entries)}
+    ${availability(context, category, false)}`;
+}
+
+function bannerItems(context: ChartContext, key: "flags" | "devices"): Markup {
+  const items = context.chart.banner[key];
+  if (!items.length) return nothing;
+  return card(context, key, html`${itemLines(context, items.filter((item) => item.entry.confirmed))}
+    ${unconfirmedItems(context, items.filter((item) => !item.entry.confirmed))}`);
+}
+
+/** Renders what currently applies. The three columns become one on a narrow screen. */
+export function summary(context: ChartContext, openTab: OpenTab): TemplateResult {
+  const { chart, audience, isStatic } = context;
+  const linked = (tab: Tab, key: string, content: unknown) => card(context, key, content, openTab
+    ? html`<button class="link" aria-label="${t("chart.all")}: ${label(context, key)}" @click=${() => openTab(tab)}>${t("chart.all")}</button>` : nothing);
+  const list = (name: ListName) => linked(name, `${name}.current`, currentItems(context, name));
+  const upcoming = optionalCard(context, "upcoming", chart.upcoming);
+  const family = optionalCard(context, "family", ofCategory(context, "family").filter((entry) => !entry.voided));
+  const [flags, devices] = [bannerItems(context, "flags"), bannerItems(context, "devices")];
+  // A saved page continues with every record, so its summary has only the reconciled lists.
+  if (isStatic) return html`${[flags, list("allergies"), list("medications"), list("problems"), devices, list("immunizations")]}`;
+  const results = linked("results", "results.latest", latestResults(context, "results"));
+  const vitals = ofCategory(context, "vitals").length ? linked("results", "vitals", latestResults(context, "vitals")) : nothing;
+  const files = linked("documents", "documents", newest(context, "documents", documents(context)));
+  const columns = audience === "patient"
+    ? [[list("medications"), results, vitals, files], [list("allergies"), upcoming, list("problems"), flags, devices, list("immunizations"), family]]
+    : [[list("medications"), upcoming, files, list("immunizations")], [list("allergies"), list("problems"), flags, devices, family], [results, vitals]];
+  return html`<div class="columns">${columns.map((cards) => html`<div>${cards}</div>`)}</div>`;
+}
+
+function results(context: ChartContext): TemplateResult {
+  const { chart } = context;
+  const [tests, vitals] = [byUrgency(confirmedSeries(chart, "results")), confirmedSeries(chart, "vitals")];
+  const tabulated = new Set([...tests, ...vitals].flatMap((series) => series.points.map((point) => point.recordId)));
+  const entries = chart.entries.filter((entry) => entry.category === "results" || entry.category === "vitals");
+  const reports = entries.filter((entry) => entry.confirmed && !entry.nested && !tabulated.has(entry.recordId));
+  if (!entries.length) return card(context, "results", availability(context, "results", true));
+  return html`${unconfirmedEntries(context, entries.filter((entry) => !entry.nested))}
+    ${tests.length ? card(context, "tests", resultsTable(context, tests)) : nothing}
+    ${vitals.length ? card(context, "vitals", resultsTable(context, vitals)) : nothing}
+    ${optionalCard(context, "reports", reports)}${availability(context, "results", false)}`;
+}
+
+function problems(context: ChartContext): TemplateResult {
+  return html`${reconciled(context, "problems")}
+    ${(["procedures", "care", "family"] as const).map((category) => optionalCard(context, category, ofCategory(context, category)))}`;
+}
+
+function encounters(context: ChartContext): TemplateResult {
+  const { upcoming } = context.chart;
+  return html`${optionalCard(context, "upcoming", upcoming)}${card(context, "encounters", completeList(context, "encounters", ofCategory(context, "encounters")))}
+    ${optionalCard(context, "appointments", ofCategory(context, "appointments").filter((entry) => !upcoming.includes(entry)))}`;
+}
+
+/** Renders records by day. Without a category, it leaves out bills and directory entries, and offers them in its filter. */
+export function timeline(context: ChartContext, category: Category | "", choose: (category: Category | "") => void): TemplateResult {
+  const { chart } = context;
+  const categories = Map.groupBy(chart.entries.filter((entry) => !entry.nested), (entry) => entry.category);
+  const entries = category ? categories.get(category) ?? [] : chart.entries.filter(isClinical);
+  const options = [...categories].map(([name, all]) => ({ name, text: `${chart.categoryLabel(name)} (${all.length})` }));
+  const filter = html`<label class="filter">${t("chart.filter")}
+    <select @change=${(event: Event) => choose((event.target as HTMLSelectElement).value as Category | "")}>
+      <option value="">${t("chart.filter.clinical")}</option>
+      ${options.toSorted((a, b) => a.text.localeCompare(b.text)).map(({ name, text }) => html`<option value=${name} .selected=${name === category}>${text}</option>`)}
+    </select></label>`;
+  return card(context, "timeline", completeList(context, "other", entries, true), filter);
+}
+
+/** Renders the records that match a query. */
+export function searchResults(context: ChartContext, query: string): TemplateResult {
+  const found = context.chart.search(query);
+  return card(context, "found", html`<p class="empty" role="status">${t("chart.matches", { count: found.length })}</p>
+    ${entryList(context, found)}${availability(context, "other", false)}`);
+}
+
+/** Renders a tab that has no state of its own. */
+export function section(context: ChartContext, tab: Exclude<Tab, "summary" | "timeline">): TemplateResult {
+  if (tab === "results") return results(context);
+  if (tab === "problems") return problems(context);
+  if (tab === "encounters") return encounters(context);
+  if (tab === "documents") return card(context, "documents", completeList(context, "documents", documents(context)));
+  return reconciled(context, tab);
+}
+
+/** Renders every record for a saved page. */
+export const allRecords = (context: ChartContext): TemplateResult => card(context, "timeline", completeList(context, "other", context.chart.entries, true));

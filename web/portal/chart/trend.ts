@@ -1,0 +1,106 @@
+// `<cs-trend>` plots results over time, with their reference range as a band. The table beside it has the same values.
+
+import { html, type TemplateResult } from "lit";
+import uPlot from "uplot";
+import type { Series } from "../../clinical/index.ts";
+import { locale, number, t } from "../parts/language.js";
+import { Part } from "../parts/part.js";
+
+const HEIGHT_PX = 220;
+const DAY_S = 86_400;
+
+const plotted = (series: Series) => series.points.filter((point) => point.value !== null && ["day", "time"].includes(point.date.precision));
+
+/** Returns the UTC offset of the newest result, such as "+02:00". The axis uses it, so that it agrees with the table. */
+function offsetOf(series: Series): string | undefined {
+  const { iso, precision } = plotted(series).at(-1)?.date ?? {};
+  return precision === "time" ? /[+-]\d\d:\d\d$/.exec(iso ?? "")?.[0] : undefined;
+}
+
+/** Formats as much of each tick's date as distinguishes it from the next. */
+function tickLabels(ticks: number[], stepS: number, timeZone: string | undefined): string[] {
+  const format: Intl.DateTimeFormatOptions = stepS < DAY_S ? { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit" }
+    : stepS < 27 * DAY_S ? { day: "numeric", month: "short" } : { year: "numeric", month: "short" };
+  const formatter = new Intl.DateTimeFormat(locale(), { ...format, timeZone });
+  return ticks.map((seconds) => formatter.format(seconds * 1000));
+}
+
+/** Shades each point's reference range up to halfway to its neighbours, because laboratories use different ranges. */
+function drawRanges(plot: uPlot, series: Series, colour: string): void {
+  const { left, top, width, height } = plot.bbox;
+  const points = plotted(series);
+  const xs = points.map((point) => plot.valToPos(point.date.ms / 1000, "x", true));
+  const edge = (index: number) => (index === 0 ? left : index === xs.length ? left + width : Math.round((xs[index - 1] + xs[index]) / 2));
+  plot.ctx.save();
+  plot.ctx.fillStyle = colour;
+  points.forEach(({ low, high }, index) => {
+    if (low === null && high === null) return;
+    const upper = high === null ? top : plot.valToPos(high, "y", true);
+    const lower = low === null ? top + height : plot.valToPos(low, "y", true);
+    plot.ctx.fillRect(edge(index), upper, edge(index + 1) - edge(index), lower - upper);
+  });
+  plot.ctx.restore();
+}
+
+class Trend extends Part {
+  static override properties = { series: { attribute: false } };
+  declare series: Series[];
+
+  #plot: uPlot | null = null;
+  #resizes = new ResizeObserver(() => this.#plot?.setSize({ width: this.clientWidth, height: HEIGHT_PX }));
+  #scheme = matchMedia("(prefers-color-scheme: dark)");
+  #redraw = () => this.requestUpdate();
+
+  override connectedCallback(): void {
+    super.connectedCallback();
+    this.#scheme.addEventListener("change", this.#redraw);
+    this.#resizes.observe(this);
+  }
+
+  override disconnectedCallback(): void {
+    super.disconnectedCallback();
+    this.#scheme.removeEventListener("change", this.#redraw);
+    this.#resizes.disconnect();
+    this.#plot?.destroy();
+    this.#plot = null;
+  }
+
+  override render(): TemplateResult {
+    const [{ groupTitle, unit }] = this.series;
+    const all = this.series.flatMap((series) => series.points);
+    const drawn = this.series.flatMap(plotted);
+    const offset = offsetOf(this.series[0]);
+    const notes = [
+      unit && t("chart.trend.unit", { unit }),
+      offset && t("chart.trend.zone", { zone: `UTC${offset}` }),
+      drawn.some((point) => point.low !== null || point.high !== null) && t("chart.trend.band"),
+      this.series.length > 1 && t("chart.trend.dashed", { name: this.series[1].title }),
+      drawn.length < all.length && t("chart.trend.undrawn", { count: all.length - drawn.length }),
+    ];
+    return html`<div class="drawing" dir="ltr" role="img" aria-label=${t("records.plot.label", { what: groupTitle })}></div>
+      <p class="meta">${notes.filter(Boolean).join(" ")}</p>`;
+  }
+
+  override updated(): void {
+    const place = this.querySelector<HTMLElement>(".drawing");
+    this.#plot?.destroy();
+    if (!place || !this.isConnected) return;
+    const style = getComputedStyle(place);
+    const axis = { stroke: style.color, grid: { stroke: style.borderColor, width: 1 }, ticks: { show: false }, font: `12px ${style.fontFamily}` };
+    const tables = this.series.map(plotted).map((points): uPlot.AlignedData => [points.map(({ date }) => date.ms / 1000), points.map(({ value }) => value)]);
+    const extent = this.series.flatMap(plotted).flatMap(({ value, low, high }) => [value, low, high]).filter((value) => value !== null);
+    this.#plot = new uPlot({
+      width: this.clientWidth, height: HEIGHT_PX, padding: [10, 44, 0, 0], legend: { show: false }, cursor: { show: false },
+      scales: { y: { range: () => uPlot.rangeNum(Math.min(...extent), Math.max(...extent), 0.1, true) } },
+      series: [{}, ...tables.map((_, index) => ({
+        stroke: style.accentColor, width: 2, dash: index ? [6, 4] : [], spanGaps: true, points: { show: true, size: 7, fill: style.accentColor },
+      }))],
+      axes: [
+        { ...axis, space: 110, size: 30, values: (_plot, ticks, _axis, _space, step) => tickLabels(ticks, step, offsetOf(this.series[0])) },
+        { ...axis, size: 56, values: (_plot, ticks) => ticks.map((tick) => number(tick)) },
+      ],
+      hooks: { drawClear: [(plot) => this.series.forEach((series) => drawRanges(plot, series, style.outlineColor))] },
+    }, tables.length === 1 ? tables[0] : uPlot.join(tables), place);
+  }
+}
+customElements.define("cs-trend", Trend);

@@ -1,0 +1,139 @@
+// `<cs-chart-view .source>` renders a live chart: banner, tabs and search. Clinicians, patients and guests all use it.
+
+import { html, nothing, type PropertyDeclarations, type TemplateResult } from "lit";
+import type { Category } from "../../clinical/index.ts";
+import { language, t } from "../parts/language.js";
+import "../records/chart-status.ts";
+import { SourceElement } from "../records/source-element.ts";
+import type { ChartSource } from "../records/source.ts";
+import { alertBar, identityBar, identityOf, type Identity } from "./banner.ts";
+import { contextOf, isSensitive, type ChartContext, type PortalRecord } from "./context.ts";
+import { label, searchResults, section, summary, timeline, type Tab } from "./sections.ts";
+import { loadNames } from "./source-names.ts";
+
+export const TABS: Record<"clinician" | "patient", Tab[]> = {
+  clinician: ["summary", "medications", "results", "problems", "allergies", "immunizations", "documents", "encounters", "timeline"],
+  patient: ["timeline", "medications", "allergies", "results", "problems", "immunizations", "documents", "encounters"],
+};
+const NO_RECORDS: PortalRecord[] = [];
+
+/** The charts in which the patient has hidden sensitive records from onlookers. The choice applies on every page. */
+const hidingSensitive = new WeakSet<ChartSource>();
+
+/** What a page adds to the chart. */
+export interface Additions {
+  /** Links next to the patient's name. */
+  actions?: unknown;
+  /** Messages below the banner. */
+  notice?: unknown;
+  /** Content above the summary. */
+  introduction?: (context: ChartContext) => unknown;
+  /** A message above every list of medications. */
+  medicationNotice?: unknown;
+}
+
+export class ChartView extends SourceElement {
+  static override properties: PropertyDeclarations = {
+    tab: {}, hasTabs: { attribute: false }, known: { attribute: false }, extraRecords: { attribute: false }, additions: { attribute: false },
+    query: { state: true }, category: { state: true },
+  };
+
+  declare tab: Tab;
+  /** Without tabs, the view shows only `tab`, and links to *My records* for the others. */
+  declare hasTabs: boolean;
+  /** What the page knows about the patient without the chart. */
+  declare known: Partial<Identity>;
+  /** Records from applications, such as prescriptions. */
+  declare extraRecords: PortalRecord[];
+  declare additions: Additions;
+  declare query: string;
+  declare category: Category | "";
+
+  #context!: ChartContext;
+  #inputs: unknown[] = [];
+
+  constructor() {
+    super();
+    Object.assign(this, { tab: "summary", hasTabs: true, known: {}, extraRecords: NO_RECORDS, additions: {}, query: "", category: "" });
+  }
+
+  /** Describes the records again only if they or the language have changed, because that is the slow step. */
+  override willUpdate(): void {
+    const { source, extraRecords } = this;
+    const hidesSensitive = hidingSensitive.has(source);
+    const inputs = [source, source.records, extraRecords, hidesSensitive, language()];
+    if (inputs.every((input, index) => input === this.#inputs[index])) return;
+    this.#inputs = inputs;
+    const records = [...source.records, ...extraRecords];
+    this.#context = contextOf(source, records, hidesSensitive);
+    void this.#showNames(records);
+    this.dispatchEvent(new CustomEvent("described", { detail: this.#context.chart }));
+  }
+
+  async #showNames(records: PortalRecord[]): Promise<void> {
+    if (!(await loadNames(this.source.session, records.map((record) => record.source)))) return;
+    this.#context = { ...this.#context }; // Lines render again only if their context is another object.
+    this.requestUpdate();
+  }
+
+  override render(): TemplateResult {
+    const context = this.#context;
+    const identity = identityOf(context.chart.banner, this.known);
+    const isPatient = context.audience === "patient";
+    const isSelected = this.hasTabs && !this.query.trim();
+    return html`<div class="chart ${context.audience}">
+      ${isPatient && !identity.name && !identity.born ? nothing : identityBar(isPatient ? { ...identity, identifiers: [] } : identity, this.additions.actions)}
+      ${isPatient && this.tab !== "summary" ? nothing : alertBar(context)}
+      <cs-chart-status .source=${this.source}></cs-chart-status>${this.additions.notice}
+      <div class="toolbar">${this.hasTabs ? this.#tabs(context) : nothing}
+        <input type="search" autocomplete="off" dir="auto" aria-label=${label(context, "search")} placeholder=${label(context, "search")}
+          .value=${this.query} @input=${(event: Event) => (this.query = (event.target as HTMLInputElement).value)}>
+        ${isPatient ? this.#sensitiveSwitch() : nothing}</div>
+      <div id="chart-panel" role=${this.hasTabs ? "tabpanel" : nothing} aria-labelledby=${isSelected ? `tab-${this.tab}` : nothing}>${this.#panel(context)}</div>
+    </div>`;
+  }
+
+  #tabs(context: ChartContext): TemplateResult {
+    return html`<div role="tablist" aria-label=${t("chart.sections")} @keydown=${this.#moveFocus}>${TABS[context.audience].map((tab) => html`
+      <button role="tab" id="tab-${tab}" aria-controls="chart-panel" aria-selected=${tab === this.tab && !this.query.trim()}
+        tabindex=${tab === this.tab ? 0 : -1} @click=${() => this.#open(tab)}>${label(context, tab)}</button>`)}</div>`;
+  }
+
+  #moveFocus = (event: KeyboardEvent): void => {
+    const tabs = TABS[this.#context.audience];
+    const index = tabs.indexOf(this.tab);
+    const next = { ArrowRight: (index + 1) % tabs.length, ArrowLeft: index - 1, Home: 0, End: -1 }[event.key];
+    if (next === undefined) return;
+    event.preventDefault();
+    void this.#open(tabs.at(next) ?? this.tab);
+  };
+
+  async #open(tab: Tab): Promise<void> {
+    if (!this.hasTabs) {
+      location.hash = tab === "medications" ? "#/medicines" : `#/records/${tab}`;
+      return;
+    }
+    [this.tab, this.query] = [tab, ""];
+    await this.updateComplete;
+    this.querySelector<HTMLElement>(`#tab-${tab}`)?.focus();
+  }
+
+  #panel(context: ChartContext): unknown {
+    const { tab, additions } = this;
+    if (this.query.trim()) return searchResults(context, this.query);
+    if (tab === "timeline") return timeline(context, this.category, (category) => (this.category = category));
+    if (tab === "summary") return html`${additions.introduction?.(context)}${additions.medicationNotice}${summary(context, (next) => this.#open(next))}`;
+    return html`${tab === "medications" ? additions.medicationNotice : nothing}${section(context, tab)}`;
+  }
+
+  #sensitiveSwitch(): unknown {
+    const { source } = this;
+    if (!source.records.some(isSensitive)) return nothing;
+    const toggle = () => {
+      if (!hidingSensitive.delete(source)) hidingSensitive.add(source);
+      this.requestUpdate();
+    };
+    return html`<label class="check"><input type="checkbox" .checked=${!hidingSensitive.has(source)} @change=${toggle}> ${t("records.sensitive.show")}</label>`;
+  }
+}
+customElements.define("cs-chart-view", ChartView);
