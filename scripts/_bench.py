@@ -217,6 +217,7 @@ def _files(parser: argparse.ArgumentParser) -> None:
 def _portal(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--records", type=int, default=1_000, help="records in the patient's chart (default 1,000)")
+    add("--chart", help="a FHIR bundle whose summary is timed (default: 1,145 generated resources)")
     add("--lines", type=int, default=10_000, help="entries in the access log (default 10,000)")
     add("--rounds", type=int, default=5, help="visits (default 5)")
 

@@ -1,7 +1,11 @@
-"""`scripts/bench portal`: measure a patient's waiting times in the browser, on a real cluster of four nodes.
+"""`scripts/bench portal`: measure waiting times in the browser, on a real cluster of four nodes.
 
 - *first_view*: the time and bytes from an empty browser to the first text.
 - *newest*, *chart*: the time from opening *My records* until the newest records, and all records, are shown.
+- *summary*, *summary_all*: the time from opening another institution's chart (`--chart`) until the clinician sees the
+  medications and all allergies, and until every record is loaded. The FHIR endpoint is new, so it has cached nothing.
+- *summary_again*: the same as *summary* in a second browser, while the endpoint still has the chart.
+- *home*, *home_all*: the same two times for that patient's home page.
 - *log*: the time from opening *Who saw them* until every entry is verified and the newest are shown.
 
 Each round uses a new browser profile. The browser and the nodes share the machine.
@@ -10,13 +14,15 @@ Each round uses a new browser profile. The browser and the nodes share the machi
 from __future__ import annotations
 
 import argparse
+import asyncio
 import shutil
 import tempfile
 from pathlib import Path
 from typing import Any, Final
 
-from playwright.async_api import Browser, async_playwright
+from playwright.async_api import Browser, Page, async_playwright
 
+from consilium import sdk
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.records import records as recording
 from consilium.client.operations.records.records import Payload
@@ -26,16 +32,27 @@ from consilium.contracts.registry import operation
 from consilium.ingest.importer import open_chart
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from scripts import _portal
 from scripts.benchmark.access import Progress
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import median
+from tests.cluster.endpoint import endpoint_of, gateway_command
 
 HEADER: Final = HeaderFields("Observation", "", "application/fhir+json")
 CUSTODIANS: Final = 3
 IMPORTED_AT_ONCE: Final = 500
 LOOKS_AT_ONCE: Final = 250
 """The number of access log entries that one transaction creates."""
+CHART_RESOURCES: Final = 1_145
+CLINIC: Final = 1
+CLINICIAN: Final = "Dr Lee"
+DAY_MS: Final = 86_400_000
+SUMMARY: Final = (
+    ".chart:has([data-section='medications.current'] :is(li, .availability:not(.busy)))"
+    " [data-section='allergies.current']:not(:has(.busy))"
+)
+"""Matches once the summary shows medications, and its allergies are complete."""
 PASSPHRASE: Final = "a sentence of several words"
 SEEN: Final = """
 () => performance.getEntriesByType("paint").find((one) => one.name === "first-contentful-paint")?.startTime
@@ -69,20 +86,33 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
             wallet = await _patient(cluster, options)
             file = Path(folder) / "my.wallet"
             file.write_bytes(wallet.sealed(PASSPHRASE))
-            rounds = await _rounds(cluster, file, options, progress)
+            charted = await _charted_patient(cluster, options.chart)
+            charted_file = Path(folder) / "charted.wallet"
+            charted_file.write_bytes(charted.sealed(PASSPHRASE))
+            rounds = await _rounds(cluster, (file, charted_file), charted.identity.hex(), options, progress)
     return {"options": given(options), "rounds": rounds, "median": median(rounds)}
 
 
 async def _rounds(
-    cluster: LocalCluster, file: Path, options: argparse.Namespace, progress: Progress
+    cluster: LocalCluster,
+    files: tuple[Path, Path],
+    patient: str,
+    options: argparse.Namespace,
+    progress: Progress,
 ) -> list[dict[str, float]]:
-    address = cluster.clients[0].urls[0].removesuffix("/rpc").replace("127.0.0.1", "localhost")
+    address = _address(cluster, 0)
     rounds = []
     async with async_playwright() as playwright:
         program = shutil.which("chromium")
         browser = await playwright.chromium.launch(executable_path=program, args=["--disable-gpu"])
         for number in range(options.rounds):
-            rounds.append(await _visit(browser, address, file))
+            found = await _visit(browser, address, files[0])
+            async with endpoint_of(cluster, CLINIC, None, {"demo": "true"}):
+                clinic = _address(cluster, CLINIC)
+                found["summary_ms"], found["summary_all_ms"] = await _open_chart(browser, clinic, patient)
+                found["summary_again_ms"], _ = await _open_chart(browser, clinic, patient)
+            found["home_ms"], found["home_all_ms"] = await _open_home(browser, address, files[1])
+            rounds.append({name: round(value) for name, value in found.items()})
             progress(f"round {number + 1}: {rounds[-1]}")
         await browser.close()
     return rounds
@@ -99,6 +129,26 @@ async def _patient(cluster: LocalCluster, options: argparse.Namespace) -> Wallet
     for _ in range(0, options.lines, LOOKS_AT_ONCE):
         await cluster.session(1).submit([look] * LOOKS_AT_ONCE)
     return wallet
+
+
+async def _charted_patient(cluster: LocalCluster, path: str | None) -> Wallet:
+    """Import a chart, and let a clinician of another institution read it."""
+    bundle = await asyncio.to_thread(Path(path).read_bytes) if path else generate_bundle(3, CHART_RESOURCES)
+    patient = await cluster.new_patient("Ben")
+    await sdk.fhir.import_bundle(cluster.session(0), patient.wallet, bundle, cluster.clients)
+    clinic = cluster.institution(CLINIC).identity
+    await sdk.consent.grant(patient, clinic, ["TREAT"], not_after_ms=await patient.tip_ms() + DAY_MS)
+    clinician = Wallet.create(CLINICIAN, "practitioner")
+    await sdk.records.enrol(cluster.session(CLINIC), "practitioner", clinician)
+    node = str(cluster.nodes[CLINIC].path)
+    await gateway_command(
+        "staff", "add", CLINICIAN, clinician.identity.hex(), "--node", node, "--name", CLINICIAN, "--yes"
+    )
+    return patient.wallet
+
+
+def _address(cluster: LocalCluster, index: int) -> str:
+    return cluster.clients[index].urls[0].removesuffix("/rpc").replace("127.0.0.1", "localhost")
 
 
 def _weight(number: int) -> bytes:
@@ -119,12 +169,35 @@ async def _visit(browser: Browser, address: str, file: Path) -> dict[str, float]
         "first_view_ms": await page.evaluate(SEEN),
         "first_view_kb": await page.evaluate(TRAVELLED) / 1e3,
     }
+    await _unlock(page, file)
+    found["newest_ms"], found["chart_ms"] = await page.evaluate(TURNED, ["records", "cs-entry summary"])
+    _, found["log_ms"] = await page.evaluate(TURNED, ["access", ".verified"])
+    await context.close()
+    return found
+
+
+async def _unlock(page: Page, file: Path) -> None:
     await page.get_by_role("button", name="I have a wallet file").click()
     await page.get_by_label("Wallet file").set_input_files(file)
     await page.get_by_label("Its passphrase").fill(PASSPHRASE)
     await page.get_by_role("button", name="Open").click()
     await page.get_by_role("heading", name="Keep a copy").wait_for()
-    found["newest_ms"], found["chart_ms"] = await page.evaluate(TURNED, ["records", "cs-entry summary"])
-    _, found["log_ms"] = await page.evaluate(TURNED, ["access", ".verified"])
-    await context.close()
-    return {name: round(value) for name, value in found.items()}
+
+
+async def _open_home(browser: Browser, address: str, file: Path) -> list[float]:
+    async with await browser.new_context(locale="en-GB", viewport={"width": 1440, "height": 900}) as context:
+        page = await context.new_page()
+        await page.goto(f"{address}/#/wallet")
+        await _unlock(page, file)
+        return list(await page.evaluate(TURNED, ["home", SUMMARY]))
+
+
+async def _open_chart(browser: Browser, address: str, patient: str) -> list[float]:
+    async with await browser.new_context(locale="en-GB", viewport={"width": 1440, "height": 900}) as context:
+        page = await context.new_page()
+        await page.goto(address)
+        await page.get_by_role("button", name="I work here").click()
+        await page.get_by_label("Log in as").select_option(label=CLINICIAN)
+        await page.get_by_role("button", name="Log in").click()
+        await page.get_by_role("button", name="Open the chart").wait_for()
+        return list(await page.evaluate(TURNED, [f"chart/{patient}", SUMMARY]))
