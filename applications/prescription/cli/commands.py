@@ -487,6 +487,8 @@ async def show(
     if fhir is not None:
         written = fhir_export.write_all(found, await session.tip_ms())
         write_new(fhir, fhir_export.as_xml(written) if fhir.suffix == ".xml" else written, SECRET_MODE)
+    if found.text is not None and (directions := display.directions_of(found.text.prescription)):
+        return Answer({**answer.value, "directions": directions}, f"{answer.shown}\nDosage: {directions}")
     return answer
 
 

@@ -15,8 +15,9 @@ from consilium.appkit.cli import signing
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.prescription import client
 from consilium.applications.prescription.cli.commands import app
-from consilium.applications.prescription.formats import orders, typed_orders as typed
+from consilium.applications.prescription.formats import fhir, orders, typed_orders as typed
 from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.limits import limits_of, rules_of
 from consilium.applications.prescription.tests.test_client import Town, given
 from consilium.applications.prescription.tests.test_fhir import bundle, raw, request
 from consilium.applications.prescription.workflows.slip_files import SlipFiles
@@ -120,6 +121,19 @@ def test_issue_names_the_requests_that_it_skips_and_prints_the_dosage() -> None:
     assert len(done["slips"]) == 1
     assert done["skipped"] == [{"request": "rx2", "medicine": "Amoxicillin", "status": "stopped"}]
     assert "One &lt;red&gt; capsule" in Path("slip.html").read_text()
+
+
+def test_show_prints_a_structured_dosage() -> None:
+    timing = {"repeat": {"frequency": 1, "period": 7, "periodUnit": "d"}}
+    dosage = {"doseAndRate": [{"doseQuantity": {"value": 15, "unit": "mg"}}], "timing": timing}
+    order = request(1, dosageInstruction=[dosage], authoredOn="2023-11-14")
+    del order["dispenseRequest"]["validityPeriod"]
+    written = fhir.read_prescription(raw(order))
+
+    async def issued_weekly(here: Town) -> None:
+        await client.issue(here.clinic, here.doctor, written, limits_of(written, rules_of("any")))
+
+    assert node(issued_weekly).run(app, "show", "--slip", SLIP.code)["directions"] == "15 mg every 7 days"
 
 
 def test_rules_that_nobody_has_are_not_passed_over() -> None:
