@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from consilium.appkit.cli.output import Report, example
+from consilium.appkit.cli.output import ExitStatus, Report, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger.errors import Refused
@@ -36,10 +36,14 @@ def inspect(
     """Show a block, batch, transaction, receipt, card, genesis, backup, invite, wallet or other file as JSON.
 
     Bytes appear as hexadecimal, or base64 if they are long, and each timestamp also appears as a date. Nothing is
-    decrypted or verified: use `consilium receipt verify` or `consilium node check` to verify.
+    decrypted. The exit status is 1 for a damaged backup. To verify other data, use `consilium receipt verify` or
+    `consilium node check`.
     """
     value = _of_file(what) if _is_file(what) and height is None else _of_node(what, height)
     report.result(value, lambda console: _show(value))
+    if value.get("kind") == "backup" and not value["is_whole"]:
+        report.note("The backup is damaged: its digest or signature does not match its contents.")
+        raise typer.Exit(ExitStatus.REFUSED)
 
 
 def _is_file(what: str) -> bool:

@@ -26,6 +26,7 @@ NAMELESS_BYTES_MAX: Final = 16 * 1024 * 1024
 """The size limit of data without a magic prefix. A receipt is the largest such value."""
 FRAME_BYTES_MAX: Final = 67 * 1024 * 1024
 HEAD_BYTES: Final = 64
+BACKUP_TAG: Final = b"\x12consilium/backup/1\x00"
 ENVELOPE_HEAD_BYTES_MAX: Final = 64 * 1024
 READ_BYTES: Final = 1024 * 1024
 STORES: Final = ("chain", "vault", "shares")
@@ -226,11 +227,23 @@ WRITTEN: Final[Mapping[str, Callable[[bytes], bytes]]] = {
 # --- files with a magic prefix ----------------------------------------------------------------------------------------
 
 
-def _backup(source: Source) -> dict[str, Any]:
-    """Return a backup's header, row counts and integrity.
+def _is_signed(head: dict[str, Any], end: dict[str, Any]) -> bool:
+    """Return whether a backup's last frame has the signature of the node that its header names."""
+    from nacl.exceptions import BadSignatureError
+    from nacl.signing import VerifyKey
 
-    The signature needs the node's key, so only `restore` checks it.
-    """
+    chain_id, node = bytes.fromhex(head["chain_id"]), bytes.fromhex(head["node"])
+    counts = b"".join(count.to_bytes(8, "big") for count in end["rows"])
+    signed = BACKUP_TAG + chain_id + node + counts + bytes.fromhex(end["digest"])
+    try:
+        VerifyKey(node).verify(hashlib.sha256(signed).digest(), bytes.fromhex(end["signature"]))
+    except BadSignatureError:
+        return False
+    return True
+
+
+def _backup(source: Source) -> dict[str, Any]:
+    """Return a backup's header and row counts, and whether its digest and signature match."""
     version = _known("backup", source.exactly(8)[7], 1)
     head: dict[str, Any] = {}
     rows: dict[str, dict[str, int]] = {name: {} for name in STORES}
@@ -246,7 +259,7 @@ def _backup(source: Source) -> dict[str, Any]:
                     version,
                     {"head": head, "rows": rows, "end": content},
                     bytes=source.count,
-                    is_whole=content["digest"] == before,
+                    is_whole=content["digest"] == before and _is_signed(head, content),
                 )
             case _:
                 break

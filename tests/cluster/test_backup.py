@@ -43,6 +43,9 @@ async def test_a_running_node_is_backed_up_and_restored(tmp_path: Path) -> None:
         status, value = await consilium("node", "backup", str(folder), "--to", str(archive))
         assert (status, value["bytes"]) == (0, archive.stat().st_size)
         assert archive.stat().st_mode & 0o777 == 0o600
+        damaged = tmp_path / "damaged.backup"
+        damaged.write_bytes(archive.read_bytes()[:-8] + bytes(8))
+        assert [(await consilium("inspect", str(file)))[0] for file in (archive, damaged)] == [0, 1]
         late = await cluster.commit(0)
         await cluster.kill(2)
         shutil.rmtree(cluster.nodes[2].config().data_dir)

@@ -127,6 +127,7 @@ def test_a_backup_says_what_it_has_and_whether_it_is_whole() -> None:
     assert sum(said["value"]["rows"]["chain"].values()) == said["value"]["end"]["rows"][0]
     changed = BACKUP.replace(b"\x63" * 32, b"\x64" * 32)
     assert not shown(changed)["is_whole"]
+    assert not shown(BACKUP[:-1] + bytes((BACKUP[-1] ^ 1,)))["is_whole"]  # The signature is last.
 
 
 @pytest.mark.parametrize("raw", [TRANSACTION, RECEIPT, GENESIS, BACKUP, ENVELOPE, WALLET])
