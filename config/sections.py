@@ -269,6 +269,46 @@ class DatabaseSection(Section, frozen=True):
     ] = ""
 
 
+class BackupSection(Section, frozen=True):
+    """Where `consilium backup` stores the institution's backups and journal. `consilium backup init` sets it up."""
+
+    target: Annotated[
+        str,
+        Meta(max_length=1_024, description="A folder, or a bucket as s3://BUCKET/PREFIX. Empty: no backups."),
+    ] = ""
+    key_file: Annotated[
+        Text, Meta(description="The keys that encrypt and sign backups, but cannot decrypt them; mode 0600.")
+    ] = "backup.key"
+    keep_days: Annotated[
+        int,
+        Meta(
+            ge=0, le=36_500, description="How long a backup is kept. The newest verified one is always kept."
+        ),
+    ] = 35
+    endpoint: Annotated[
+        str, Meta(max_length=1_024, description="The object store's URL. Empty: Amazon S3.")
+    ] = ""
+    region: Annotated[str, Meta(max_length=64, description="The bucket's region.")] = "us-east-1"
+    addressing: Annotated[
+        Literal["path", "virtual"],
+        Meta(description="Whether URLs have the bucket's name in the path or in the host name."),
+    ] = "path"
+    ca_file: Annotated[
+        str,
+        Meta(max_length=1_024, description="A PEM file of the object store's CAs. Empty: the public CAs."),
+    ] = ""
+    access_key_id: Annotated[str, Meta(max_length=255, description="The access key id for the bucket.")] = ""
+    secret_file: Annotated[Text, Meta(description="The file with the secret access key; mode 0600.")] = (
+        "backup.secret"
+    )
+
+    def __post_init__(self) -> None:
+        if self.endpoint and not _URL.fullmatch(self.endpoint):
+            raise ValueError('Expected a URL as endpoint, such as "https://s3.hospital.example:9000"')
+        if "://" in self.target and not re.fullmatch(r"s3://[^/\s]+(/\S*)?", self.target):
+            raise ValueError('Expected a folder or a bucket as target, such as "s3://backups/st-anna"')
+
+
 class S3Section(Section, frozen=True):
     """An S3-compatible bucket that stores encrypted records instead of the local disk. Disable its versioning."""
 
@@ -712,6 +752,7 @@ class Config(Section, frozen=True):
     storage: StorageSection
     sync: SyncSection
     database: DatabaseSection
+    backup: BackupSection
     s3: S3Section
     mempool: MempoolSection
     custodian: CustodianSection
@@ -764,6 +805,7 @@ SECTIONS: Final[dict[str, type[Section]]] = {
     "storage": StorageSection,
     "sync": SyncSection,
     "database": DatabaseSection,
+    "backup": BackupSection,
     "s3": S3Section,
     "mempool": MempoolSection,
     "custodian": CustodianSection,

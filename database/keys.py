@@ -44,6 +44,10 @@ PATIENT_KEYS: Final = sa.Table(
     sa.Column("wrapped", sa.LargeBinary, nullable=False),
     sqlite_with_rowid=False,
 )
+DESTROYED_KEYS: Final = sa.Table(
+    "destroyed_keys", METADATA, sa.Column("id", sa.LargeBinary, primary_key=True)
+)
+"""The ids of the destroyed keys that a backup of the key store may still contain."""
 
 _SELECT: Final = sa.select(PATIENT_KEYS.c.id, PATIENT_KEYS.c.wrapped)
 _BY_PATIENT: Final = _SELECT.where(PATIENT_KEYS.c.patient == sa.bindparam("value"))
@@ -158,9 +162,24 @@ class KeyStore:
     def destroy(self, patient: PatientRef) -> None:
         """Destroy a patient's key. Raises Refused `database.locked` if a reader keeps it in the write-ahead log."""
         with self.backend.transaction(write=True) as connection:
+            key_id = sa.select(PATIENT_KEYS.c.id).where(PATIENT_KEYS.c.patient == patient)
+            connection.execute(DESTROYED_KEYS.insert().from_select(["id"], key_id))
             connection.execute(PATIENT_KEYS.delete().where(PATIENT_KEYS.c.patient == patient))
         if not self.backend.scrub(LOCK_TIMEOUT_S):
             raise Refused("database.locked", f"{self.backend.name}: a reader prevents the key's destruction")
+
+    def destroyed(self) -> set[bytes]:
+        """Return the ids of the keys that have been destroyed since the key store's backup was last replaced."""
+        with self.backend.connection() as connection:
+            return set(connection.execute(DESTROYED_KEYS.select()).scalars())
+
+    def forget_destroyed(self, key_ids: Iterable[bytes]) -> None:
+        """Record that no backup contains these keys any more."""
+        if rows := [{"key_id": key_id} for key_id in key_ids]:
+            with self.backend.transaction(write=True) as connection:
+                connection.execute(
+                    DESTROYED_KEYS.delete().where(DESTROYED_KEYS.c.id == sa.bindparam("key_id")), rows
+                )
 
     def _find(self, statement: sa.Executable, value: bytes) -> Key | None:
         with self.backend.connection() as connection:

@@ -18,6 +18,8 @@ BUILT_IN: Final[tuple[str, ...]] = (
     # The node
     "consilium.node.services.patient_index.directory",
     # Backups
+    "consilium.database.journal",
+    "consilium.node.backup.owners",
 )
 """The modules that each define a built-in store's `SCHEMA`."""
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import sqlalchemy as sa
 
 from consilium import __version__
+from consilium.database.journal import drop_triggers
 from consilium.database.schema import STORES, StoreSchema
 from consilium.ledger.errors import Refused
 
@@ -33,6 +34,8 @@ def upgrade(database: Database, schema: StoreSchema) -> None:
             from alembic.operations import Operations
             from alembic.runtime.migration import MigrationContext
 
+            # A trigger could obstruct a migration. The node creates it again, and reports a gap in the journal.
+            drop_triggers(transaction, schema.tables)
             operations = Operations(MigrationContext.configure(transaction.connection))
             for step in schema.migrations[stored - 1 :]:
                 step(operations, transaction)

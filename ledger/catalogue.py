@@ -495,13 +495,47 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
     },
     "A node's disk": {
+        "backup.busy": _entry(
+            "Another backup, verification or deletion is running for this node.",
+            "Wait until it has finished, and retry.",
+        ),
         "backup.damaged": _entry(
-            "The backup was changed after it was written: its digest or its node's signature does not match.",
-            "Use another copy. Nothing was written.",
+            "The backup was changed after it was written: its digest or its signature does not match.",
+            "Use another copy or an older backup. `consilium backup restore --skip-damaged` restores the intact parts.",
+        ),
+        "backup.foreign": _entry(
+            "The backup target belongs to another institution's database.",
+            "Give each institution a folder or bucket prefix of its own.",
+        ),
+        "backup.keys_lost": _entry(
+            "The key store lacks patients' keys that were backed up and never erased. The target's copy was kept.",
+            "Restore the database with `consilium backup restore --only database`, or set up a new backup target.",
         ),
         "backup.malformed": _entry(
             "The file is not a backup, is truncated, has trailing data, or has rows out of order.",
             "Check that it is the file you mean, and copy it again whole. Nothing was written.",
+        ),
+        "backup.missing": _entry(
+            "The backup target lacks the backup, or an object that the backup needs.",
+            "Check the target and the backup's number. `consilium backup restore --skip-damaged` restores the "
+            "intact parts.",
+        ),
+        "backup.not_configured": _entry(
+            "No backup target has been set up for this node.",
+            "Run `consilium backup init`.",
+        ),
+        "backup.not_empty": _entry(
+            "The database to restore into already has tables.",
+            "Name an empty database with --database, or move a damaged one away. If the institution's database is "
+            "intact, keep it with --keep-database.",
+        ),
+        "backup.unreachable": _entry(
+            "The backup target cannot be read or written, or it is not the one that was set up.",
+            "Mount its disk, and check its free space, its permissions and the settings in [backup].",
+        ),
+        "backup.wrong_key": _entry(
+            "The file is not a key, or the key does not belong to this backup target.",
+            "Use the recovery key that `consilium backup init` created for this target.",
         ),
         "backup.newer_version": _entry(
             "The backup was written by a newer program.",

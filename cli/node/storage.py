@@ -15,6 +15,7 @@ from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target
+from consilium.cli.node.backup import missing_lines
 from consilium.client.rpc.streaming import download
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
@@ -42,8 +43,8 @@ def backup(
 ) -> Answer:
     """Back up the data of a running or stopped node to one signed file.
 
-    The file contains encrypted records and ledger data. It does not contain the node's keys or wallet, so copy those
-    separately. It also omits the vote log: see docs/guides/operators/backup.md.
+    The file contains encrypted records and ledger data. It does not contain the database, the node's keys or the
+    wallet. `consilium backup` backs up the whole institution.
     """
     config = node_config(folder)
     with _whole_file(to) as file, report.progress("MiB copied") as progress:
@@ -67,9 +68,11 @@ def restore(
     with _opened(archive) as source, report.progress("checked") as progress:
         summary = restore_backup(config, source, lambda _, done: progress(done, 0))
     head = summary.head
+    value = {"folder": str(folder), "height": head.height, "time_ms": head.time_ms, "rows": summary.rows}
+    missing = [digest.hex() for digest in summary.missing]
     return Answer(
-        {"folder": str(folder), "height": head.height, "time_ms": head.time_ms, "rows": summary.rows},
-        f"{folder}: restored to height {head.height}",
+        {**value, "missing_envelopes": missing},
+        "\n".join([f"{folder}: restored to height {head.height}", *missing_lines(missing)]),
     )
 
 

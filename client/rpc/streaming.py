@@ -58,7 +58,7 @@ async def _require(response: aiohttp.ClientResponse, status: int, address: str) 
 
 
 async def download(
-    url: str, path: str, token: str | None, tls: ssl.SSLContext | None = None
+    url: str, path: str, token: str | None, tls: ssl.SSLContext | None = None, *, method: str = "GET"
 ) -> AsyncIterator[bytes]:
     """Yield the pieces of the resource at `path` on the node whose RPC is at `url`.
 
@@ -69,8 +69,8 @@ async def download(
     address = stream_url(url, path)
     async with open_session(tls, streams=True) as session:
         with _lines_told(address):
-            async with session.get(
-                address, headers=bearer(token), allow_redirects=False, timeout=_DOWNLOADING
+            async with session.request(
+                method, address, headers=bearer(token), allow_redirects=False, timeout=_DOWNLOADING
             ) as response:
                 await _require(response, 200, address)
                 while True:

@@ -119,6 +119,24 @@ groups:
           remedy: "See `vault.unavailable` and `erasure.not_attested` in the node's log. The cause may be a running backup, a locked bucket or a lost connection to the ledger."
           page: docs/concepts/erasure.md
 
+      - alert: ConsiliumBackupOld
+        expr: consilium_backup_age_seconds > 26 * 3600
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has no verified backup from the last day"
+          remedy: "Run `consilium backup create DIR --verify`, which names the cause, and check the timer or CronJob."
+          page: docs/guides/operators/backup.md
+
+      - alert: ConsiliumBackupJournalStopped
+        expr: consilium_backup_journal_age_seconds > 60
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} cannot ship its journal, so a restore would lose new patients' wallets"
+          remedy: "`consilium node status DIR` names the cause. Check that the backup target is mounted or reachable."
+          page: docs/guides/operators/backup.md
+
       - alert: ConsiliumEmergencyReviewOverdue
         expr: consilium_emergency_reviews_overdue > 0
         labels: { severity: ticket }

@@ -33,6 +33,7 @@ from consilium.node.app.institution import Institution
 from consilium.node.app.router import Router
 from consilium.node.app.startup import NodeResources, make_mempool, make_replica, open_parts
 from consilium.node.app.supervision import Supervisor, is_contradiction
+from consilium.node.backup.service import BackupService
 from consilium.node.consensus.broadcast import Broadcasts
 from consilium.node.consensus.driver import Driver
 from consilium.node.consensus.duplicate_key import DuplicateKeyWatch
@@ -347,6 +348,7 @@ class _Node:
             about=self._mesh.about_peer,
         )
         self._custody = self._institution.custody
+        self._backups = BackupService(config, parts.stores, self._institution.database)
         self._snapshots = Snapshots(
             config=config,
             genesis=parts.genesis,
@@ -468,6 +470,7 @@ class _Node:
             on_broken=self._break,
             streams=(
                 *backups.routes,
+                *self._backups.routes,
                 *VaultStreams(self._custody.vault, self._break, self._vault_room).routes,
                 *ReleasedFiles(service.release_file, self._custody.vault, self._break).routes,
                 *DocumentRoutes(store, self._break).routes,
@@ -482,6 +485,7 @@ class _Node:
         self._metrics.checking(self._checker)
         self._metrics.rules(self._rule_watch)
         self._metrics.beside(lambda: len(status.failing()), lambda: log_state().dropped)
+        self._metrics.backups(self._backups.ages_s)
         self._metrics.clock(self._freshness.status)
 
     @property
@@ -583,6 +587,8 @@ class _Node:
             name: part.run for name, part in parts.items() if part is not None
         }
         beside |= self._institution.parts()
+        beside["backup journal"] = self._backups.ship_journal
+        beside["backup status"] = self._backups.watch_status
         beside["member names"] = self._read_names
         beside["call forwarding"] = self._calls.run
         beside["event loop monitor"] = self._sample_lag

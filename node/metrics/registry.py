@@ -18,6 +18,7 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 from prometheus_client.registry import Collector
 
 from consilium.node.custody.local_reads.committer import ReadBacklog
+from consilium.node.metrics.backups import BackupCollector
 from consilium.node.metrics.descriptions import named
 from consilium.node.metrics.emergency import EmergencyMetrics
 from consilium.p2p.frame import Lane
@@ -322,6 +323,10 @@ class Metrics:
     def letters(self, totals: Callable[[], PrivateDataTotals]) -> None:
         """Register the private data metrics. Call this once."""
         self._show(_PrivateDataCollector(totals))
+
+    def backups(self, ages_s: Callable[[], tuple[float, float] | None]) -> None:
+        """Register the ages of the newest verified backup and of the journal. Call this once."""
+        self._show(BackupCollector(ages_s))
 
     def checking(self, checker: VerifierPool) -> None:
         """Register the count of signature verifier processes."""

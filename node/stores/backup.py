@@ -14,6 +14,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
@@ -63,7 +64,7 @@ def backup(opened: Stores, genesis: Genesis, key: SigningKey, now_ms: int) -> It
         others = [stack.enter_context(store.snapshot()) for store in (opened.vault, opened.shares)]
         sources = [chain, *others]
         formats = [_format_of(source, name) for source, name in zip(sources, STORES, strict=True)]
-        tip = _tip(chain)
+        tip = tip_of(chain)
         head = Head(genesis.chain_id, key.public, tip.height, tip.block_hash, now_ms, formats)
         yield from write_backup(
             head, ((place, source.iterate(b"")) for place, source in enumerate(sources)), key
@@ -93,18 +94,31 @@ def restore(config: Config, source: BinaryIO, progress: Progress = lambda what, 
     shutil.rmtree(work, ignore_errors=True)  # Remove the remains of a killed restore.
     try:
         summary = _write_stores(work, reader, progress)
-        disk.migrate_folders(work, lambda done, _: progress("heights rewritten", done))
-        _check_restored(config, work, genesis, summary, progress)
-        PromiseStore(
-            work / disk.PROMISE_FOLDER, promise_owner(genesis.chain_id, key.public), create=True
-        ).close()
-        _put_in_place(work, config)
+        missing = install_stores(config, work, summary.head, progress)
     finally:
         shutil.rmtree(work, ignore_errors=True)
         if is_new:
             with suppress(OSError):  # The folder is not empty if the restore succeeded.
                 config.data_dir.rmdir()
-    return summary
+    return replace(summary, missing=missing)
+
+
+def install_stores(
+    config: Config, work: Path, head: Head | None = None, progress: Progress = lambda what, done: None
+) -> list[bytes]:
+    """Migrate and verify the restored stores in `work`, add an empty vote log, and move them into the data folder.
+
+    Return the digests of the envelopes that are missing or damaged. They do not fail the restore, because an erasure
+    since the backup deletes objects from a bucket, and the node fetches the others from their replicas.
+    """
+    genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
+    disk.migrate_folders(work, lambda done, _: progress("heights rewritten", done))
+    missing = _check_restored(config, work, genesis, head, progress)
+    if missing and head is not None and not config.s3.bucket:  # A backup file must contain all its envelopes.
+        raise Refused("store.corrupt", f"{len(missing)} envelopes are damaged, {missing[0].hex()} first")
+    PromiseStore(work / disk.PROMISE_FOLDER, promise_owner(genesis.chain_id, key.public), create=True).close()
+    _put_in_place(work, config)
+    return missing
 
 
 def check_stores(config: Config, progress: Progress = lambda what, done: None) -> dict[str, int | str]:
@@ -122,6 +136,8 @@ def check_stores(config: Config, progress: Progress = lambda what, done: None) -
             stack.callback(level.close)
         rows = [level.check() for level in levels]
         found = _check_contents(config, levels, genesis, progress)
+    if damaged := found.damaged:
+        raise Refused("store.corrupt", f"{len(damaged)} envelopes are damaged, {damaged[0].hex()} first")
     return {
         "height": found.tip.height,
         "tip_hash": found.tip.block_hash.hex(),
@@ -138,7 +154,8 @@ def _format_of(store: KeyValueReader, name: str) -> int:
     return found
 
 
-def _tip(chain: KeyValueReader) -> Tip | OldTip:
+def tip_of(chain: KeyValueReader) -> Tip | OldTip:
+    """Return the tip of a chain store in any format."""
     raw = chain.get(schema.TIP)
     if raw is None:
         raise InvariantBroken("the store has no tip")
@@ -190,8 +207,8 @@ def _write_stores(work: Path, reader: BackupReader, progress: Progress) -> Summa
 
 
 def _check_restored(
-    config: Config, work: Path, genesis: Genesis, summary: Summary, progress: Progress
-) -> None:
+    config: Config, work: Path, genesis: Genesis, head: Head | None, progress: Progress
+) -> list[bytes]:
     """Open the restored stores, check that this program supports the network's contracts, and verify the contents."""
     with ExitStack() as stack:
         levels = [LevelKV(work / folder) for folder in _FOLDERS]
@@ -199,13 +216,13 @@ def _check_restored(
             stack.callback(level.close)
         chain = ChainStore(levels[0], genesis.chain_id)
         tip = chain.tip
-        if (tip.height, tip.block_hash) != (summary.head.height, summary.head.tip_hash):
+        if head is not None and (tip.height, tip.block_hash) != (head.height, head.tip_hash):
             raise Refused("backup.damaged", "its chain does not end where its head says")
         try:
             plugins.rulebook().at(chain.state, tip.time_ms)
         except InvariantBroken as broken:
             raise disk_errors.damage(broken) from None
-        _check_contents(config, levels, genesis, progress)
+        return _check_contents(config, levels, genesis, progress).damaged
 
 
 class _Contents(NamedTuple):
@@ -217,6 +234,7 @@ class _Contents(NamedTuple):
     tip: Tip
     envelopes: int
     shares: int
+    damaged: list[bytes]
 
 
 def _check_contents(
@@ -238,9 +256,7 @@ def _check_contents(
     with ExitStack() as stack:
         envelopes = disk.open_envelopes(config, levels[1], stack)
         damaged = check_all(envelopes, count)
-    if damaged:
-        raise Refused("store.corrupt", f"{len(damaged)} envelopes are damaged, {damaged[0].hex()} first")
-    return _Contents(chain.tip, counted, ShareVault(levels[2]).share_count())
+    return _Contents(chain.tip, counted, ShareVault(levels[2]).share_count(), damaged)
 
 
 def _put_in_place(work: Path, config: Config) -> None:

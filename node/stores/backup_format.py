@@ -11,7 +11,7 @@ See docs/guides/operators/backup.md.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Annotated, BinaryIO, Final, TypeAlias
 
@@ -83,6 +83,8 @@ class Summary:
 
     head: Head
     rows: dict[str, int]
+    missing: Sequence[bytes] = ()
+    """After a restore, the digests of the envelopes that are no longer in the bucket."""
 
 
 def write_backup(

@@ -218,7 +218,7 @@ def renew_stores(
     """
     genesis = read_genesis(config)
     owner = promise_owner(genesis.chain_id, load_node_key(config.key_path).public)
-    outcome = _first_outcome(genesis)
+    _first_outcome(genesis)  # Report missing rules before anything is set aside.
     install_restored(config)
     require_stores(config)
     chain = config.data_dir / CHAIN_FOLDER
@@ -240,7 +240,7 @@ def renew_stores(
     fresh = config.data_dir / RENEWING_FOLDER
     shutil.rmtree(fresh, ignore_errors=True)
     try:
-        _begin_chain(fresh, genesis, outcome)
+        begin_chain(fresh, genesis)
         with folder_lock(chain):
             aside += _set_aside(chain)
         fresh.rename(chain)
@@ -259,7 +259,9 @@ def note_contradiction(config: Config, reason: str) -> None:
         write_atomically(config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE, f"{reason}\n".encode())
 
 
-def _begin_chain(folder: Path, genesis: Genesis, outcome: Outcome) -> None:
+def begin_chain(folder: Path, genesis: Genesis) -> None:
+    """Create a chain store that holds only the genesis block."""
+    outcome = _first_outcome(genesis)
     store = LevelKV(folder, create=True)
     try:
         create_chain(store, genesis_block(genesis), outcome, genesis.validator_set)

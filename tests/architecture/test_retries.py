@@ -36,6 +36,7 @@ EXCEPTIONS = {
     ),
     "The loop is a background task of the node, or it pauses only to limit its load.": (
         "node/app/supervision.py:keep",
+        "node/backup/service.py:_ship_with",
         "node/consensus/joining.py:run",
         "node/consensus/restart.py:_end_silence",
         "node/custody/release_reporter.py:_tell_all",

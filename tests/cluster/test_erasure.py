@@ -43,6 +43,7 @@ from consilium.node.stores.backup import (
     check_stores,
     restore,
 )
+from consilium.node.stores.backup_format import Summary
 from consilium.node.stores.disk import CHAIN_FOLDER
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
@@ -194,12 +195,12 @@ async def back_up(cluster: LocalCluster, node: int, to: Path) -> Path:
     return to
 
 
-def restored(cluster: LocalCluster, node: int, backup: Path) -> int:
-    """Put a backup in place of a stopped node's data. Returns its height."""
+def restored(cluster: LocalCluster, node: int, backup: Path) -> Summary:
+    """Put a backup in place of a stopped node's data."""
     config = cluster.nodes[node].config()
     shutil.rmtree(config.data_dir)
     with backup.open("rb") as file:
-        return restore(config, file).head.height
+        return restore(config, file)
 
 
 async def prove(session: Session, erasure: bytes, cluster: LocalCluster) -> Certified:
@@ -302,7 +303,7 @@ async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) 
 
         # --- a backup of before is restored
         await cluster.kill(0)
-        before = await asyncio.to_thread(restored, cluster, 0, backups[0])
+        before = (await asyncio.to_thread(restored, cluster, 0, backups[0])).head.height
         assert before < await cluster.height(1)
         assert set(gone.needles.found(cluster.nodes[0].path)) == gone.needles.names()
         await cluster.restart(0)

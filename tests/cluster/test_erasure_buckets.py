@@ -182,6 +182,14 @@ async def test_what_is_erased_leaves_the_bucket_and_does_not_return(endpoint: st
         for folder in (node.path for node in cluster.nodes):
             assert sought.found(folder) == {}
 
+        # --- a backup from before the erasure is restored, although its objects are gone
+        await cluster.kill(CUSTODIAN)
+        assert sorted((await asyncio.to_thread(restored, cluster, CUSTODIAN, backup)).missing) == sorted(
+            erased
+        )
+        await cluster.restart(CUSTODIAN)
+        await never_served_until_gone(cluster, CUSTODIAN, erased)
+
         # --- the bucket is restored from a copy of before, under nodes that run
         for name, _, raw in copies:
             await asyncio.to_thread(store.put, name, raw)

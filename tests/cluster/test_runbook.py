@@ -36,6 +36,7 @@ TYPED = {NEW_VARIABLE: "a sentence of several words"}
 """What is asked for at a terminal."""
 NAMES = ("west", "east", "north", "south")
 REPLACED = ("node.key", "institution.wallet", "passphrase", "rpc.token")
+SET_UP_BACKUPS = "consilium backup init node --to backups --recovery-key recovery.key"
 SECRETS = SECTIONS["Secrets in a stolen folder"]
 
 
@@ -156,7 +157,8 @@ async def test_replacing_a_damaged_store_keeps_the_other_stores(tmp_path: Path) 
         data = operator.node / "data"
         await cluster.stop_node(0)
         store(b"before the backup", 1)
-        await operator.type("consilium node backup node --to node.backup")
+        await operator.type(SET_UP_BACKUPS)
+        await operator.type("consilium backup create node")
         store(b"after the backup", 2)
         (data / "gateway").mkdir(exist_ok=True)
         (data / "gateway" / "marker").touch()
@@ -213,6 +215,7 @@ async def test_the_runbook_as_it_is_written(tmp_path: Path) -> None:
 
         stolen = {name: (operator.node / name).read_text("latin-1") for name in REPLACED}
         assert await backup_status(cluster, stolen["rpc.token"]) == 200
+        await operator.type(SET_UP_BACKUPS)
         await operator.types("Lost or stolen key")
         await operator.until_said(status, well)
         assert [
@@ -226,10 +229,10 @@ async def test_the_runbook_as_it_is_written(tmp_path: Path) -> None:
         ]
         assert [name for name in private if name != LOG_FILE and f"`{name}`" not in SECRETS] == []
 
-        await operator.type("consilium node backup node --to node.backup")
+        await operator.types("Lost database")
         last = await cluster.commit(1)
         await cluster.stop_node(0)
-        await operator.type("rm -r node/data")
+        await operator.type("rm -r node/*")
         await operator.types("Restore")
         await operator.until_said(status, well)
         await cluster.wait_height(last.height, [0])

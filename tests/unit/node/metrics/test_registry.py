@@ -27,6 +27,7 @@ def everything() -> Metrics:
     metrics.ending(lambda: 1, lambda: {"certificate": 86_400.0})
     metrics.disks(lambda: {"free": 0, "warning": ""})
     metrics.owing(SimpleNamespace(untold=0, untold_since_ms=None), lambda: 0, lambda: 0)
+    metrics.backups(lambda: (3_600.0, 0.25))
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.beside(lambda: 0, lambda: 0)
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})

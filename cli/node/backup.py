@@ -1,0 +1,406 @@
+"""`consilium backup`: back up and restore a whole institution."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from enum import StrEnum
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import msgspec
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, plural, sheet, table
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
+from consilium.appkit.cli.timestamps import when
+from consilium.cli.context.nodes import node_config, target
+from consilium.client.rpc.streaming import download
+from consilium.config.institution_wallet import open_wallet
+from consilium.config.loader import Config
+from consilium.config.sections import BackupSection
+from consilium.database import errors  # noqa: F401 (declares the codes that a node may report)
+from consilium.ledger.catalogue import CATALOGUE
+from consilium.ledger.errors import Refused
+from consilium.runtime import files
+from consilium.runtime.clock import wall_ms
+
+if TYPE_CHECKING:
+    from consilium.database import Database
+    from consilium.node.backup.repository import Repository
+
+SHOWN_DIGESTS_MAX: Final = 20
+LINE_BYTES_MAX: Final = 64 * 1024 * 1024
+SQLITE: Final = "sqlite"
+
+app = group()
+
+FolderArgument = Annotated[Path, argument("DIR", "The node's folder.")]
+NodeArgument = Annotated[str, argument("DIR|URL", "The node's folder, or the RPC address of a running node.")]
+NodeToken = Annotated[
+    Path | None, option("--node-token FILE", "The RPC token of a node that is named by its address.")
+]
+
+
+class Part(StrEnum):
+    """A part of an institution that can be restored alone."""
+
+    DATABASE = "database"
+    DATA = "data"
+    VAULT = "vault"
+    SHARES = "shares"
+
+
+@app.command(
+    "init",
+    epilog=example(
+        "consilium backup init ./node --to /srv/backups/consilium --recovery-key usb/recovery.key"
+    ),
+)
+@reported
+def init(
+    folder: FolderArgument,
+    to: Annotated[str, option("--to FOLDER|URL", "The backup target: a folder, or s3://BUCKET/PREFIX.")],
+    recovery_key: Annotated[
+        Path, option("--recovery-key FILE", "The file for the recovery key. An existing key is used again.")
+    ],
+) -> Answer:
+    """Choose where backups go, and create the recovery key that a restore needs.
+
+    Keep the recovery key offline. The institution cannot read its backups without it. For a bucket, first set
+    backup.endpoint and backup.access_key_id with `consilium node set`, and write the secret key to backup.secret.
+    """
+    from consilium.node.backup.create import set_up
+
+    config = node_config(folder)
+    with _database(config) as database:
+        is_new = set_up(config, database, to, recovery_key)
+    advice = f"Copy {recovery_key} to two safe places and delete it from this machine. " if is_new else ""
+    return Answer(
+        {"target": to, "recovery_key": str(recovery_key), "new_key": is_new},
+        f"Backups go to {to}. {advice}Run `consilium backup create {folder}` to take the first backup.",
+    )
+
+
+@app.command("create", epilog=example("consilium backup create ./node --verify"))
+@reported
+def create(
+    report: Report,
+    node: NodeArgument,
+    then_verify: Annotated[bool, option("--verify", "Verify all backups afterwards.")] = False,
+    node_token: NodeToken = None,
+) -> Answer:
+    """Back up a running or stopped institution. Only changed data is written.
+
+    The command also replaces the backup of the patients' keys, which completes erasures, and deletes the backups that
+    are older than backup.keep_days.
+    """
+    from consilium.node.backup.service import CREATE_PATH
+
+    with report.progress("items") as progress:
+        result = _create_if_stopped(node, lambda done: progress(done, 0)) or asyncio.run(
+            _call(node, node_token, CREATE_PATH, lambda done: progress(done, 0))
+        )
+    text = (
+        f"Backup {result['backup']} is complete at height {result['height']}. It wrote {result['items_written']} of "
+        f"{plural(result['items'], 'item')} ({plural(result['bytes_written'], 'byte')})."
+    )
+    if not then_verify:
+        return Answer(result, text)
+    report.stands(result, lambda console: console.print(text))
+    verified = _verify(report, node, node_token, None)
+    return Answer({**result, **verified.value}, f"{text}\n{verified.shown}", verified.status)
+
+
+@app.command("verify", epilog=example("consilium backup verify ./node"))
+@reported
+def verify(
+    report: Report,
+    node: NodeArgument,
+    recovery_key: Annotated[
+        Path | None, option("--recovery-key FILE", "Also check that this key decrypts the backups.")
+    ] = None,
+    node_token: NodeToken = None,
+) -> Answer:
+    """Read all backups, the patients' keys and the journal. Exit with status 1 if anything is damaged or missing.
+
+    The recovery key is not needed. The next backup writes damaged data again.
+    """
+    return _verify(report, node, node_token, recovery_key)
+
+
+@app.command("status", epilog=example("consilium backup status ./node"))
+@reported
+def status(folder: FolderArgument) -> Answer:
+    """Show the newest backup, and the erasures and changes that have not reached the backup target."""
+    from consilium.node.backup.verify import backup_state
+
+    config = node_config(folder)
+    with _database(config) as database:
+        state = backup_state(config, database)
+
+    def described(name: str) -> str:
+        return "none" if state[name] is None else f"{state[name]}, taken {when(state[f'{name}_ms'])}"
+
+    erasures = state["erasures_waiting"]
+    rows = [
+        ("target", state["target"]),
+        ("newest backup", described("newest")),
+        ("newest verified backup", described("verified")),
+        ("damaged objects", state["damaged_objects"]),
+        ("erasures", f"{erasures} waiting for the next backup" if erasures else "none waiting"),
+        (
+            "journal",
+            f"{plural(state['changes_waiting'], 'change')} waiting"
+            if state["journal_recording"]
+            else "not recording; create a backup",
+        ),
+    ]
+    return Answer(state, sheet("Backups", rows))
+
+
+@app.command("list", epilog=example("consilium backup list ./node"))
+@reported
+def list_(folder: FolderArgument) -> Answer:
+    """List the backups at the target."""
+    from consilium.node.backup.repository import open_repository
+    from consilium.node.backup.verify import list_backups
+
+    with open_repository(node_config(folder)) as repository:
+        backups = list_backups(repository)
+    rows = [
+        (one["backup"], when(one["time_ms"]), one["height"])
+        if one["time_ms"]
+        else (one["backup"], "damaged", "")
+        for one in backups
+    ]
+    return Answer(backups, table("Backups", ("backup", "taken", "height"), rows))
+
+
+@app.command("delete", epilog=example("consilium backup delete ./node 12"))
+@reported
+def delete(
+    folder: FolderArgument, backup: Annotated[int, argument("BACKUP", "The backup's number.")]
+) -> Answer:
+    """Delete a backup before it expires, for example because it is damaged."""
+    from consilium.node.backup.create import delete_backup
+
+    delete_backup(node_config(folder), backup)
+    return Answer({"deleted": backup}, f"Backup {backup} has been deleted.")
+
+
+@app.command(
+    "restore",
+    epilog=example(
+        "consilium backup restore ./node --from /srv/backups/consilium --recovery-key usb/recovery.key",
+        "consilium backup restore ./node --only shares --recovery-key usb/recovery.key",
+    ),
+)
+@reported
+def restore(
+    report: Report,
+    folder: Annotated[Path, argument("DIR", "An empty folder, or with --only the node's folder.")],
+    recovery_key: Annotated[Path, option("--recovery-key FILE", "The recovery key.")],
+    source: Annotated[
+        str | None,
+        option("--from FOLDER|URL", "The backup target. With --only, the default is the node's own."),
+    ] = None,
+    backup: Annotated[
+        int | None, option("--backup NUMBER", "The backup to restore.", min=1, show_default="the newest")
+    ] = None,
+    database_url: Annotated[
+        str | None,
+        option(
+            "--database URL|sqlite", "An empty database to restore into.", show_default="as in the backup"
+        ),
+    ] = None,
+    settings: Annotated[
+        list[str] | None,
+        option("--set KEY=VALUE", "A setting to change. Those of [backup] also say how to reach a bucket."),
+    ] = None,
+    only: Annotated[
+        Part | None, option("--only", "Restore only this missing part of a stopped node.")
+    ] = None,
+    keep_database: Annotated[
+        bool, option("--keep-database", "Use the PostgreSQL database that has survived the machine.")
+    ] = False,
+    skip_damaged: Annotated[
+        bool, option("--skip-damaged", "Leave out and list damaged parts of the backup.")
+    ] = False,
+    stale_journal: Annotated[
+        bool,
+        option(
+            "--stale-journal",
+            "Suspend clients and enrolment, because the journal had stopped before the loss.",
+        ),
+    ] = False,
+) -> Answer:
+    """Restore an institution into an empty folder and an empty database.
+
+    The command replays the journal, and lists everything that is gone. If the journal is incomplete, it suspends
+    clients and enrolment until you run `consilium database confirm`. Never start the node while the old one may run.
+    """
+    from consilium.node.backup.repository import Section
+    from consilium.node.backup.restore import Restore
+
+    changes = dict(one.partition("=")[::2] for one in settings or () if "=" in one)
+    if len(changes) != len(settings or ()):
+        raise Refused("cli.bad_value", "--set: expected KEY=VALUE, each key once")
+    if database_url is not None:
+        changes["database.url"] = "" if database_url == SQLITE else database_url
+    if only is not None and changes:
+        raise Refused("cli.bad_value", "with --only, change settings first with `consilium node set`")
+    config = None if only is None else node_config(folder)
+    with _source(source, config, changes, recovery_key) as repository, report.progress("items") as progress:
+        work = Restore(
+            repository,
+            backup,
+            lambda done: progress(done, 0),
+            skips_damaged=skip_damaged,
+            distrusts_journal=stale_journal,
+        )
+        if only is None or config is None:
+            result = work.everything(folder, changes, keeps_database=keep_database)
+        else:
+            result = work.only(config, Section[only.name])
+    return Answer({"folder": str(folder), **result}, "\n".join(_restore_lines(folder, result)))
+
+
+def _database(config: Config) -> Database:
+    from consilium.database import open_database
+
+    if not config.custodian.wallet_file:
+        raise Refused(
+            "backup.not_configured", "the node has no institution's wallet; use `consilium node backup`"
+        )
+    return open_database(config, open_wallet(config))
+
+
+def _create_if_stopped(node: str, progress: Callable[[int], None]) -> dict[str, Any] | None:
+    """Take the backup in this process, or return None if a running node must take it."""
+    from consilium.node.stores import disk
+    from consilium.node.stores.promises import promise_owner
+
+    if not _is_folder(node):
+        return None
+    config = node_config(Path(node))
+    if not config.backup.target:
+        raise Refused("backup.not_configured", f"{node}: [backup] target is empty")
+    owner = promise_owner(disk.read_genesis(config).chain_id, files.load_node_key(config.key_path).public)
+    with ExitStack() as stack:
+        try:
+            stores = disk.open_stores(config, owner, stack)
+        except Refused as refusal:
+            if refusal.code != "store.locked":
+                raise
+            return None
+        from consilium.node.backup.create import create_backup
+
+        return create_backup(config, stack.enter_context(_database(config)), stores, wall_ms, progress)
+
+
+def _verify(report: Report, node: str, token: Path | None, recovery_key: Path | None) -> Answer:
+    from consilium.node.backup.keys import load_recovery_key
+    from consilium.node.backup.service import VERIFY_PATH
+    from consilium.node.backup.verify import verify_backups
+
+    with report.progress("packs") as progress:
+        if _is_folder(node):
+            recovery = None if recovery_key is None else load_recovery_key(recovery_key)
+            result = verify_backups(node_config(Path(node)), lambda done: progress(done, 0), recovery)
+        elif recovery_key is not None:
+            raise Refused(
+                "cli.bad_value", "--recovery-key needs the node's folder, because it is never sent to a node"
+            )
+        else:
+            result = asyncio.run(_call(node, token, VERIFY_PATH, lambda done: progress(done, 0)))
+    lines = [f"Intact backups: {', '.join(map(str, result['intact'])) or 'none'}."]
+    lines += [f"Damaged backups: {', '.join(map(str, result['damaged']))}."] if result["damaged"] else []
+    lines += [f"problem: {problem}" for problem in result["problems"]]
+    lines += [f"The journal has a gap, because {gap}." for gap in result["journal_gaps"]]
+    is_sound = not result["problems"] and not result["journal_gaps"]
+    lines += [] if is_sound else ["Create a new backup, and then delete any damaged ones."]
+    return Answer(result, "\n".join(lines), ExitStatus.OK if is_sound else ExitStatus.REFUSED)
+
+
+def _is_folder(node: str) -> bool:
+    return Path(node).exists() or ":" not in node
+
+
+async def _call(node: str, token: Path | None, path: str, progress: Callable[[int], None]) -> dict[str, Any]:
+    """Ask a running node to do the work, and return its result."""
+    address = target(node)
+    secret = address.token if token is None else files.load_token(token)
+    pending, last = b"", {}
+    async for piece in download(address.url, path, secret, address.tls, method="POST"):
+        *lines, pending = (pending + piece).split(b"\n")
+        if len(pending) > LINE_BYTES_MAX:
+            raise Refused("rpc.remote_error", f"{address.url}: a line of the response is too long")
+        for line in lines:
+            last = json.loads(line)
+            progress(last.get("done", 0))
+    if (error := last.get("error")) is not None:
+        raise Refused(error["code"] if error["code"] in CATALOGUE else "rpc.remote_error", error["detail"])
+    if "result" not in last:
+        raise Refused("rpc.unreachable", f"{address.url}: the node stopped before it had finished")
+    return dict(last["result"])
+
+
+@contextmanager
+def _source(
+    source: str | None, config: Config | None, changes: dict[str, str], key: Path
+) -> Iterator[Repository]:
+    """Open the target to restore from. Files in `changes` are made absolute, so that the restored node finds them."""
+    from consilium.node.backup.keys import load_recovery_key
+    from consilium.node.backup.repository import Repository
+    from consilium.node.backup.targets import S3_SCHEME, open_target
+
+    keys = load_recovery_key(key)
+    if source is not None:
+        changes["backup.target"] = source if source.startswith(S3_SCHEME) else str(Path(source).absolute())
+    elif config is None or not config.backup.target:
+        raise Refused("cli.bad_value", "name the backup target with --from")
+    for name in {"backup.secret_file", "backup.ca_file"} & changes.keys():
+        changes[name] = changes[name] and str(Path(changes[name]).absolute())
+    given = {
+        name.removeprefix("backup."): value for name, value in changes.items() if name.startswith("backup.")
+    }
+    known = {} if config is None else msgspec.structs.asdict(config.backup)
+    try:
+        section = msgspec.convert(
+            known | {name: value for name, value in given.items() if value}, BackupSection, strict=False
+        )
+    except msgspec.ValidationError as error:
+        raise Refused("cli.bad_value", f"--set: {error}") from None
+    with closing(open_target(section, Path.cwd() if config is None else config.folder)) as opened:
+        yield Repository(opened, keys)
+
+
+def _restore_lines(folder: Path, result: dict[str, Any]) -> Iterator[str]:
+    yield f"Restored {folder} from backup {result['backup']}, taken {when(result['time_ms'])}."
+    if (journal := result["journal"]) is not None and journal["complete"]:
+        yield (
+            f"Replayed {plural(journal['changes'], 'change')} from the journal, which ends at "
+            f"{when(journal['until_ms'])}. If the institution was still working more than a minute later, restore "
+            "again with --stale-journal."
+        )
+    elif journal is not None:
+        yield f"The journal is incomplete: {'; '.join(journal['gaps'])}."
+    if erased := [f"{name.replace('_', ' ')}: {count}" for name, count in result["erased"].items() if count]:
+        yield f"Erased since the backup, and not restored: {', '.join(erased)}."
+    yield from missing_lines(result["missing_envelopes"])
+    yield from (f"Skipped: {one}" for one in result["skipped"])
+    yield from result["notes"]
+    yield "Start the node. It catches up and applies the ledger's erasures. Then create a new backup."
+
+
+def missing_lines(missing: list[str]) -> Iterator[str]:
+    """Describe the envelopes that a restore did not find."""
+    if missing:
+        yield "These envelopes are missing or damaged. Unless they were erased, the node fetches them from replicas:"
+        yield from (f"  {digest}" for digest in missing[:SHOWN_DIGESTS_MAX])
+        if len(missing) > SHOWN_DIGESTS_MAX:
+            yield f"  and {len(missing) - SHOWN_DIGESTS_MAX} more, which --json lists"

@@ -1,0 +1,156 @@
+"""Record the changes to journaled tables, so that the node can ship them to the backup target.
+
+Triggers note the primary key of each changed row, in the transaction that changes it. A row has at most one note, so
+the table of changes stays bounded while the target is unreachable. The triggers exist only if backups are configured.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.database.schema import StoreSchema
+from consilium.runtime.retry import Retry
+
+if TYPE_CHECKING:
+    from consilium.database.connection import Database
+    from consilium.database.transaction import DatabaseTransaction
+
+SCHEMA: Final = StoreSchema("journal")
+CHANGES: Final = SCHEMA.table(
+    "changes",
+    sa.Column("source", sa.Text, primary_key=True),
+    sa.Column("row_key", sa.Text, primary_key=True),
+    sa.Column("revision", sa.BigInteger, nullable=False),
+    backed_up=False,
+)
+"""The rows that have changed since they were shipped. `row_key` is their primary key, as hexadecimal parts."""
+POSITION: Final = SCHEMA.table(
+    "position",
+    sa.Column("id", sa.Integer, primary_key=True),
+    sa.Column("segment", sa.BigInteger, nullable=False),
+    sa.Column("rounds", sa.BigInteger, nullable=False),
+    sa.Column("has_gap", sa.Boolean, nullable=False),
+    backed_up=False,
+)
+"""One row: the last shipped segment, the number of times that all changes were shipped, and whether the next segment
+must report that changes went unrecorded."""
+
+SHIPPED_TIMEOUT_S: Final = 5.0
+_EVENTS: Final = {"insert": ("NEW",), "update": ("OLD", "NEW"), "delete": ("OLD",)}
+
+
+async def wait_until_shipped(database: Database, timeout_s: float = SHIPPED_TIMEOUT_S) -> bool:
+    """Wait until the backup target has every change committed so far, and return False if that takes too long.
+
+    Call it before acknowledging a change that a restore must never undo. Without backups, it returns True at once.
+    """
+    first = await database.run(_pending_round, database)
+    if first is None:
+        return True
+    async for _ in Retry(first_s=0.05, max_s=0.25, within_s=timeout_s).schedule():
+        current = await database.run(_pending_round, database)
+        if current is None or current > first + 1:  # The first round may have begun before the change.
+            return True
+    return False
+
+
+def _pending_round(database: Database) -> int | None:
+    """Return the number of finished rounds, or None if no change is waiting."""
+    database.prepare(SCHEMA)
+    with database.read() as transaction:
+        position = transaction.execute(POSITION.select()).first()
+        if position is None:
+            return None
+        is_waiting = position.has_gap or transaction.execute(CHANGES.select().limit(1)).first() is not None
+        return int(position.rounds) if is_waiting or not _triggers(transaction) else None
+
+
+def journaled_tables(schemas: Iterable[StoreSchema]) -> dict[str, sa.Table]:
+    """Return the journaled tables of the stores by name."""
+    return {table.name: table for schema in schemas for table in schema.tables if table.info["journaled"]}
+
+
+def is_recording(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> bool:
+    """Return whether all these tables have their triggers. A copy, a restore or a migration leaves them without."""
+    return {name for table in tables for name in _trigger_names(table)} <= _triggers(transaction)
+
+
+def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> None:
+    """Start recording the changes to these tables."""
+    connection = transaction.connection
+    quote = connection.dialect.identifier_preparer.quote
+    for table in tables:
+        drop_triggers(transaction, [table])
+        for name, (event, rows) in zip(_trigger_names(table), _EVENTS.items(), strict=True):
+            body = "".join(_note(connection, table, row) for row in rows)
+            trigger = f"CREATE TRIGGER {name} AFTER {event} ON {quote(table.name)} FOR EACH ROW"
+            if _is_sqlite(connection):
+                connection.exec_driver_sql(f"{trigger} BEGIN {body} END")
+            else:
+                connection.exec_driver_sql(
+                    f"CREATE FUNCTION {name}() RETURNS trigger AS $$ BEGIN {body} RETURN NULL; END $$ LANGUAGE plpgsql"
+                )
+                connection.exec_driver_sql(f"{trigger} EXECUTE FUNCTION {name}()")
+
+
+def drop_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> None:
+    """Stop recording the changes to these tables."""
+    connection = transaction.connection
+    statement = (
+        "DROP TRIGGER IF EXISTS {}" if _is_sqlite(connection) else "DROP FUNCTION IF EXISTS {}() CASCADE"
+    )
+    for table in tables:
+        for name in _trigger_names(table):
+            connection.exec_driver_sql(statement.format(name))
+
+
+def primary_key_of(table: sa.Table, row_key: str) -> list[Any]:
+    """Decode the `row_key` of a change."""
+    parts = zip(table.primary_key, map(bytes.fromhex, row_key.split(",")), strict=True)
+    return [
+        raw
+        if column.type.python_type is bytes
+        else msgspec.convert(raw.decode(), column.type.python_type, strict=False)
+        for column, raw in parts
+    ]
+
+
+def _note(connection: sa.Connection, table: sa.Table, row: str) -> str:
+    """Return the statement with which a trigger notes its OLD or NEW row."""
+
+    def encoded(column: sa.Column[Any]) -> str:
+        value = f"{row}.{connection.dialect.identifier_preparer.quote(column.name)}"
+        if _is_sqlite(connection):
+            return f"hex({value})"
+        raw = value if column.type.python_type is bytes else f"convert_to({value}::text, 'UTF8')"
+        return f"encode({raw}, 'hex')"
+
+    key = " || ',' || ".join(map(encoded, table.primary_key))
+    return (
+        f"INSERT INTO {CHANGES.name} (source, row_key, revision) VALUES ('{table.name}', {key}, 1) "
+        f"ON CONFLICT (source, row_key) DO UPDATE SET revision = {CHANGES.name}.revision + 1;"
+    )
+
+
+def _trigger_names(table: sa.Table) -> list[str]:
+    """Return the names of a table's triggers. They contain a hash, because the table's name may be too long."""
+    return [f"journal_{event}_{hashlib.sha256(table.name.encode()).hexdigest()[:16]}" for event in _EVENTS]
+
+
+def _triggers(transaction: DatabaseTransaction) -> set[str]:
+    connection = transaction.connection
+    query = (
+        "SELECT name FROM sqlite_master WHERE type = 'trigger'"
+        if _is_sqlite(connection)
+        else "SELECT tgname FROM pg_trigger WHERE pg_table_is_visible(tgrelid)"
+    )
+    return {name for name in connection.exec_driver_sql(query).scalars() if name.startswith("journal_")}
+
+
+def _is_sqlite(connection: sa.Connection) -> bool:
+    return connection.dialect.name == "sqlite"

@@ -1,0 +1,180 @@
+"""Back up and restore the files of a node's folder and data folder. An item is one chunk of a file.
+
+Every file is included unless another section covers it, or a restore must not bring it back. This covers the stores
+that applications declare by path. Files that the configuration names outside the folder are included too.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path, PurePosixPath
+from typing import BinaryIO, Final, TypeAlias
+
+import msgspec
+
+from consilium.config import backup_status, gateway_address
+from consilium.config.loader import Config
+from consilium.config.sections import PORTS_FILE, SECTIONS
+from consilium.database import layout
+from consilium.ledger.errors import Refused
+from consilium.node.backup import workspace
+from consilium.node.backup.keys import RECOVERY_PREFIX
+from consilium.node.backup.owners import Owners
+from consilium.node.backup.packs import PackReader, PackWriter
+from consilium.node.backup.repository import Section
+from consilium.node.stores import backup, backup_format, disk
+from consilium.runtime import files
+
+CHUNK_BYTES: Final = 1024 * 1024
+EXTERNAL_FOLDER: Final = "external"
+"""The folder, in a backup and after a restore, of the files that the configuration names outside the node's folder."""
+
+Chunk: TypeAlias = tuple[bytes, int, int, bytes]
+"""A file's relative path and mode, and the offset and bytes of one of its chunks."""
+
+_SQLITE_MAGIC: Final = b"SQLite format 3\x00"
+_TRANSIENT_NAME: Final = re.compile(r".*\.log(\.[0-9]+)?|.*\.pid|.*-(wal|shm|journal)|\..*\.[0-9a-f]{8}")
+"""Logs, process ids, SQLite's companion files, and the temporary files of `write_atomically`."""
+_PATIENT_NAME: Final = re.compile(r"([0-9a-f]{32})(\..*)?")
+_OTHER_FILE_SETTINGS: Final = ("tls_certificate", "tls_key", "client_secret")
+_NOT_IN_DATA: Final = (
+    *disk.FOLDERS,
+    disk.RESTORED_FOLDER,
+    backup.RESTORING_FOLDER,
+    workspace.FOLDER,
+    backup_status.FILE,
+    gateway_address.FILE,
+    PORTS_FILE,
+)
+
+
+def save_files(writer: PackWriter, config: Config, owners: Owners) -> None:
+    """Add the files. One that is named after a patient is encrypted under that patient's key."""
+    folder, data = config.folder, config.data_dir
+    copies = [path for name in disk.FOLDERS for path in data.glob(f"{name}.*")]
+    excluded = [folder / layout.FOLDER, folder / layout.ID_FILE, *copies]
+    excluded += [*(data / name for name in _NOT_IN_DATA), folder / config.backup.target]
+    seen = {path.resolve() for path in (folder, data, *excluded)}
+    found = {path.relative_to(folder): path for path in _walk(folder, seen, set(excluded))}
+    found |= {
+        Path(EXTERNAL_FOLDER, key): path for key, path in external_files(config).items() if path.is_file()
+    }
+    # A restore reads the first section before it has the patients' keys, and the second one afterwards.
+    writer.begin(Section.FOLDER)
+    for name, path in found.items():
+        if _patient_of(path, owners) is None:
+            _save_file(writer, config, name, path, owners)
+    writer.begin(Section.DATA)
+    for name, path in found.items():
+        if _patient_of(path, owners) is not None:
+            _save_file(writer, config, "folder" / name, path, owners)
+    for path in _walk(data, seen, set(excluded)) if data.resolve() != folder.resolve() else ():
+        _save_file(writer, config, "data" / path.relative_to(data), path, owners)
+
+
+def external_files(config: Config) -> dict[str, Path]:
+    """Return the files that the configuration names outside the node's folder, by setting."""
+    named = {
+        f"{section}.{key}": Path(os.path.normpath(config.folder / value))
+        for section in SECTIONS
+        for key, value in msgspec.structs.asdict(getattr(config, section)).items()
+        if value and isinstance(value, str) and (key.endswith("_file") or key in _OTHER_FILE_SETTINGS)
+    }
+    return {key: path for key, path in named.items() if not path.is_relative_to(config.folder)}
+
+
+def restore_files(reader: PackReader, section: Section, roots: dict[str, Path]) -> None:
+    """Write a section's files.
+
+    `roots` maps the first part of their paths to folders, and other files are skipped. The key "" matches all files.
+    """
+    folders: set[Path] = set()
+    for chunks in reader.read(section, Chunk):
+        for raw_name, mode, offset, content in chunks:
+            name = PurePosixPath(os.fsdecode(raw_name))
+            if name.is_absolute() or ".." in name.parts:
+                raise Refused("backup.malformed", f"the path {name} leaves the node's folder")
+            if "" not in roots and name.parts[0] not in roots:
+                continue
+            root, parts = (roots[""], name.parts) if "" in roots else (roots[name.parts[0]], name.parts[1:])
+            for depth in range(len(parts)):
+                folders.add(parent := root.joinpath(*parts[:depth]))
+                parent.mkdir(0o700, exist_ok=True)
+            descriptor = os.open(root.joinpath(*parts), os.O_WRONLY | os.O_CREAT, mode)
+            with os.fdopen(descriptor, "wb") as file:
+                file.seek(offset)
+                file.write(content)
+                file.flush()
+                os.fsync(descriptor)
+    for folder in folders:
+        files.sync_folder(folder)
+
+
+def _walk(folder: Path, seen: set[Path], excluded: set[Path]) -> Iterator[Path]:
+    """Yield the regular files below a folder. It follows symbolic links, and enters each folder once."""
+    for name in sorted(files.names_in(folder)):
+        path = folder / name
+        if path in excluded or name in files.NAMES_OF_DISKS:
+            continue
+        if path.is_dir():
+            if path.resolve() not in seen:
+                seen.add(path.resolve())
+                yield from _walk(path, seen, excluded)
+        elif path.is_file() and not _TRANSIENT_NAME.fullmatch(name):
+            yield path
+
+
+def _patient_of(path: Path, owners: Owners) -> bytes | None:
+    match = _PATIENT_NAME.fullmatch(path.name)
+    return bytes.fromhex(match[1]) if match and owners.is_patient(bytes.fromhex(match[1])) else None
+
+
+def _save_file(writer: PackWriter, config: Config, name: Path, path: Path, owners: Owners) -> None:
+    patient, key = _patient_of(path, owners), None
+    try:
+        # A file that only its group shares with the owner becomes private, because the group may not exist later.
+        mode = path.stat().st_mode
+        mode = mode & (0o755 if mode & 0o004 else 0o700) | 0o600
+        with _consistent(path, workspace.workspace(config) / "copy") as file:
+            offset = 0
+            while (content := file.read(CHUNK_BYTES)) or not offset:
+                if not offset and content.startswith((backup_format.MAGIC, RECOVERY_PREFIX.encode())):
+                    return  # An older backup would preserve erased data, and the recovery key belongs offline.
+                place = msgspec.msgpack.encode((os.fsencode(name), mode, offset))
+                if not writer.keep(writer.fingerprint(place), content):
+                    if patient is not None and (key := key or owners.of_file(patient)) is None:
+                        return
+                    writer.add((os.fsencode(name), mode, offset, content), key, is_chunk=offset > 0)
+                offset += len(content) or 1
+    except FileNotFoundError:
+        return  # Its owner has deleted it since the folder was listed.
+    except (OSError, sqlite3.Error) as error:
+        raise Refused("config.unreadable", f"{path}: {error}") from None
+
+
+@contextmanager
+def _consistent(path: Path, copy: Path) -> Iterator[BinaryIO]:
+    """Open a file. For an SQLite database, open a copy that includes its write-ahead log."""
+    with path.open("rb") as file:
+        if file.read(len(_SQLITE_MAGIC)) != _SQLITE_MAGIC:
+            file.seek(0)
+            yield file
+            return
+    try:
+        copy.unlink(missing_ok=True)
+        with (
+            closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True)) as source,
+            closing(sqlite3.connect(copy)) as destination,
+        ):
+            source.execute(
+                "SELECT count(*) FROM sqlite_master"
+            )  # Fail if it is locked; `backup` would wait forever.
+            source.backup(destination)
+        with copy.open("rb") as file:
+            yield file
+    finally:
+        copy.unlink(missing_ok=True)

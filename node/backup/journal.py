@@ -1,0 +1,268 @@
+"""Ship the changes of journaled tables to the target as numbered segments, and replay them after a restore.
+
+A segment holds the current values of the rows that have changed. The head names the last segment, so that a restore
+notices if the newest ones are missing.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeAlias, TypeVar
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema, journal
+from consilium.database.journal import CHANGES, POSITION
+from consilium.database.keys import PATIENT_KEYS, key_id_of
+from consilium.database.schema import PATIENT
+from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
+from consilium.node.backup.packs import PACK_BYTES, Item
+from consilium.node.backup.repository import JOURNAL, JOURNAL_HEAD, Repository, encode
+from consilium.node.backup.tables import key_of_rows, typed
+
+SEGMENT_CHANGES_MAX: Final = 2_000
+
+Change: TypeAlias = tuple[str, dict[str, Any], bool]
+"""A table's name, a row's values, and whether the row exists. A deleted row has only its primary key."""
+
+_T = TypeVar("_T")
+_SEGMENT_NAME: Final = re.compile(rf"{JOURNAL}/([0-9]{{1,18}})")
+
+
+class Segment(msgspec.Struct, frozen=True):
+    """A list of changes.
+
+    Attributes:
+        follows_gap: Whether changes went unrecorded before this segment.
+        is_partial: Whether more changes were waiting, so that the next segment completes a transaction.
+        has_keys: Whether the segment has an object with its patients' keys.
+        versions: The version of the store of each changed table.
+    """
+
+    follows_gap: bool
+    is_partial: bool
+    has_keys: bool
+    versions: dict[str, int]
+    sealed: bytes
+
+
+class Head(msgspec.Struct, frozen=True):
+    """The number of the last segment, and the time up to which the journal has all changes."""
+
+    segment: int
+    time_ms: int
+
+
+class Shipper:
+    """Ships a database's changes. The caller must hold the journal lock."""
+
+    def __init__(
+        self,
+        repository: Repository,
+        database: Database,
+        schemas: Sequence[StoreSchema],
+        clock: Callable[[], int],
+    ) -> None:
+        for schema in schemas:
+            database.prepare(schema)
+        repository.require_owner(database.keys.database_id)
+        self._repository, self._database, self._clock = repository, database, clock
+        self._tables = journal.journaled_tables(schemas)
+        self._versions = {table.name: schema.version for schema in schemas for table in schema.tables}
+
+    def ship(self, *, always_writes_head: bool = False) -> int:
+        """Ship all waiting changes, and return the number of the last segment."""
+        self._ensure_recording()
+        is_partial = True
+        while is_partial:
+            time_ms = self._clock()
+            with self._database.read() as snapshot:
+                position = snapshot.execute(POSITION.select()).one()
+                notes, changes, is_partial = self._read_changes(snapshot)
+            segment: int = position.segment
+            if not notes and not position.has_gap:
+                if always_writes_head:
+                    self._repository.write(JOURNAL_HEAD, Head(segment, time_ms))
+                break
+            segment += 1
+            self._write_segment(segment, changes, follows_gap=position.has_gap, is_partial=is_partial)
+            self._repository.write(JOURNAL_HEAD, Head(segment, time_ms))
+            self._acknowledge(notes, segment, is_partial=is_partial)
+        return segment
+
+    def _ensure_recording(self) -> None:
+        """Create missing triggers. Changes made without them are unknown, so the next segment reports a gap."""
+        with self._database.read() as snapshot:
+            position = snapshot.execute(POSITION.select()).first()
+            if position is not None and journal.is_recording(snapshot, self._tables.values()):
+                return
+        last = max([last_segment(self._repository), position.segment if position else 0])
+        with self._database.write() as transaction:
+            journal.create_triggers(transaction, self._tables.values())
+            rounds = position.rounds if position else 0
+            transaction.upsert(POSITION, {"id": 1, "segment": last, "rounds": rounds, "has_gap": True})
+
+    def _read_changes(self, snapshot: DatabaseTransaction) -> tuple[list[sa.Row[Any]], list[Change], bool]:
+        """Return the notes and changes for one segment, and whether more are waiting."""
+        notes = snapshot.execute(CHANGES.select().limit(SEGMENT_CHANGES_MAX + 1)).all()
+        changes: list[Change] = []
+        size = 0
+        for number, note in enumerate(notes):
+            if number == SEGMENT_CHANGES_MAX or size >= PACK_BYTES:
+                return list(notes[:number]), changes, True
+            if (table := self._tables.get(note.source)) is None:
+                continue  # Its application has been removed. The next backup includes the table.
+            names = [column.name for column in table.primary_key]
+            key = dict(zip(names, journal.primary_key_of(table, note.row_key), strict=True))
+            row = snapshot.execute(table.select().filter_by(**key)).first()
+            changes.append((table.name, key, False) if row is None else (table.name, row._asdict(), True))
+            size += len(encode(changes[-1]))
+        return list(notes), changes, False
+
+    def _write_segment(
+        self, number: int, changes: Sequence[Change], *, follows_gap: bool, is_partial: bool
+    ) -> None:
+        items: list[Item] = []
+        patients: set[bytes] = set()
+        for change in changes:
+            name, values, exists = change
+            raw = encode(change)
+            if not exists or values.get(PATIENT) is None:
+                items.append((False, False, raw))
+            elif key := key_of_rows(self._database, self._tables[name], PatientRef(values[PATIENT])):
+                items.append((True, False, key.encrypt(raw)))
+                patients.add(values[PATIENT])
+        repository = self._repository
+        if patients:
+            with self._database.keys.backend.connection() as connection:
+                rows = connection.execute(PATIENT_KEYS.select().where(PATIENT_KEYS.c.patient.in_(patients)))
+                keys = {PATIENT_KEYS.name: [row._asdict() for row in rows]}
+            repository.write(
+                journal_keys_name(number), KeyPart(number, True, len(patients), repository.seal(keys))
+            )
+        versions = {name: self._versions[name] for name, _, _ in changes}
+        segment = Segment(follows_gap, is_partial, bool(patients), versions, repository.seal(items))
+        repository.write(segment_name(number), segment)
+
+    def _acknowledge(self, notes: Sequence[sa.Row[Any]], segment: int, *, is_partial: bool) -> None:
+        """Delete the shipped notes, except those whose rows have changed again."""
+        shipped = CHANGES.delete().where(*(column == sa.bindparam(f"{column.name}_") for column in CHANGES.c))
+        with self._database.write() as transaction:
+            if notes:
+                transaction.execute(
+                    shipped, [{f"{name}_": value for name, value in note._asdict().items()} for note in notes]
+                )
+            rounds = POSITION.c.rounds + (0 if is_partial else 1)
+            transaction.execute(POSITION.update().values(segment=segment, rounds=rounds, has_gap=False))
+
+
+def stop_recording(database: Database, schemas: Sequence[StoreSchema]) -> None:
+    """Remove the triggers and the waiting changes, after the operator has turned backups off."""
+    database.prepare(journal.SCHEMA)
+    with database.write() as transaction:
+        journal.drop_triggers(transaction, journal.journaled_tables(schemas).values())
+        transaction.execute(CHANGES.delete())
+        transaction.execute(POSITION.delete())
+
+
+@dataclass
+class JournalReader:
+    """Reads the segments after a backup.
+
+    Attributes:
+        after: The last segment that the backup includes.
+        keys_until: The last segment whose keys are in the copy of the key store.
+        damage: The errors of the objects that are damaged or missing, by name.
+        gaps: Other reasons why the segments do not contain every change.
+        time_ms: The last time at which the node confirmed the journal.
+    """
+
+    repository: Repository
+    after: int
+    keys_until: int
+    damage: dict[str, str] = field(default_factory=dict)
+    gaps: list[str] = field(default_factory=list)
+    time_ms: int = 0
+
+    def segments(self) -> Iterator[tuple[Segment, KeyPart | None]]:
+        """Yield the intact segments in order, each with its keys unless the key store has them."""
+        head = self._read(JOURNAL_HEAD, Head)
+        self.time_ms = head.time_ms if head else 0
+        present = [number for number in _segments(self.repository) if number > self.after]
+        is_partial, previous = False, self.after
+        for number in present:
+            self._note_missing(previous + 1, number - 1)
+            previous = number
+            if (segment := self._read(segment_name(number), Segment)) is None:
+                continue
+            if segment.follows_gap:
+                self.gaps.append("the database was copied, restored or upgraded after the backup")
+            is_partial = segment.is_partial
+            has_keys = segment.has_keys and number > self.keys_until
+            yield segment, self._read(journal_keys_name(number), KeyPart) if has_keys else None
+        self._note_missing(previous + 1, head.segment if head else 0)
+        if is_partial:
+            self.gaps.append("the node had not finished shipping its last changes")
+
+    def _note_missing(self, first: int, last: int) -> None:
+        if first <= last:
+            self.damage[segment_name(first)] = f"the journal's segments {first} to {last} are missing"
+
+    def _read(self, name: str, kind: type[_T]) -> _T | None:
+        return self.repository.read_intact(name, kind, self.damage)
+
+
+def replay(
+    reader: JournalReader, database: Database, tables: Mapping[str, sa.Table], versions: Mapping[str, int]
+) -> int:
+    """Apply every usable segment, also after a gap, and return the number of changes."""
+    repository, applied = reader.repository, 0
+    for segment, keys in reader.segments():
+        if keys is not None:
+            load_keys(repository, database.keys.backend, keys)
+        changes = []
+        for is_encrypted, _, raw in repository.unseal(segment.sealed, list[Item]):
+            key = database.keys.by_id(key_id_of(raw)) if is_encrypted else None
+            if key is not None or not is_encrypted:
+                changes.append(msgspec.msgpack.decode(key.decrypt(raw) if key else raw, type=Change))
+        usable = [change for change in changes if versions.get(change[0]) == segment.versions[change[0]]]
+        if len(usable) < len(changes):
+            reader.gaps.append("some changes belong to tables that the backup has in another version")
+        with database.write() as transaction:
+            rows = [
+                (tables[name], typed(tables[name], values.items()), exists) for name, values, exists in usable
+            ]
+            # All deletions come first, because a value of a unique column may have moved to another row.
+            for table, values, _ in rows:
+                transaction.execute(
+                    table.delete().where(*(column == values[column.name] for column in table.primary_key))
+                )
+            for table, values, exists in rows:
+                if exists and not transaction.insert_new(table, values):
+                    reader.gaps.append(f"a change conflicts with another row of {table.name}")
+        applied += len(usable)
+    return applied
+
+
+def prune(repository: Repository, until: int) -> None:
+    """Delete the segments that the newest backup includes. A deletion in them would reveal an erased patient's row."""
+    repository.target.delete([segment_name(one) for one in _segments(repository) if one <= until], shred=True)
+
+
+def last_segment(repository: Repository) -> int:
+    """Return the highest segment number that the target has seen."""
+    head = repository.read_intact(JOURNAL_HEAD, Head, {})
+    return max([*_segments(repository), head.segment if head else 0])
+
+
+def segment_name(number: int) -> str:
+    """Return the name of a segment's object."""
+    return f"{JOURNAL}/{number:012d}"
+
+
+def _segments(repository: Repository) -> list[int]:
+    matches = map(_SEGMENT_NAME.fullmatch, repository.target.names(JOURNAL))
+    return sorted(int(match[1]) for match in matches if match)

@@ -1,0 +1,86 @@
+"""The recovery key, which stays offline, and the backup key that the institution keeps.
+
+Two key pairs are derived from the recovery key. The institution holds the public half of the encryption pair and all
+of the signing pair, so it can write and verify backups but cannot read them.
+"""
+
+from __future__ import annotations
+
+import hmac
+import re
+import secrets
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from consilium.client.crypto import boxes
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.errors import Refused
+from consilium.runtime import files
+
+RECOVERY_PREFIX: Final = "consilium-recovery-key-1:"
+BACKUP_PREFIX: Final = "consilium-backup-key-1:"
+KEY_BYTES: Final = 32
+
+
+class BackupKeys(NamedTuple):
+    """The keys of a backup target. `secret` is present only if they come from the recovery key."""
+
+    recipient: bytes
+    signing_seed: bytes
+    secret: bytes | None = None
+
+    def __repr__(self) -> str:
+        return f"BackupKeys({self.recipient.hex()[:16]})"
+
+    @property
+    def signing(self) -> SigningKey:
+        """The key that signs every object."""
+        return SigningKey(self.signing_seed)
+
+    def encrypt(self, plaintext: bytes) -> bytes:
+        """Encrypt to the recovery key, as a libsodium sealed box."""
+        return boxes.seal_to(self.recipient, plaintext)
+
+    def decrypt(self, ciphertext: bytes) -> bytes:
+        """Decrypt the result of `encrypt`. Raises Refused `backup.wrong_key`."""
+        if self.secret is None:
+            raise Refused("backup.wrong_key", "only the recovery key decrypts a backup")
+        try:
+            return boxes.open_sealed(boxes.BoxKey(self.recipient, self.secret), ciphertext)
+        except Refused:
+            raise Refused("backup.wrong_key", "the backup is encrypted to another recovery key") from None
+
+
+def create_recovery_key(path: Path) -> None:
+    """Write a new recovery key to a new file."""
+    files.create_secret(path, RECOVERY_PREFIX + secrets.token_hex(KEY_BYTES))
+
+
+def load_recovery_key(path: Path) -> BackupKeys:
+    """Read a recovery key. Its file's mode is not checked, because removable media often have no modes."""
+    text = files.read_bounded(path, files.SECRET_FILE_BYTES_MAX).decode("ascii", "replace")
+    seed = _parse(path, text, RECOVERY_PREFIX, KEY_BYTES)
+    encryption, signing = (
+        hmac.digest(seed, f"consilium/backup/2/{purpose}".encode(), "sha256")
+        for purpose in ("encryption", "signing")
+    )
+    return BackupKeys(boxes.box_key_of(encryption).public, signing, encryption)
+
+
+def save_backup_key(path: Path, keys: BackupKeys) -> None:
+    """Write the keys that the institution keeps."""
+    text = f"{BACKUP_PREFIX}{keys.recipient.hex()}{keys.signing_seed.hex()}\n"
+    files.write_atomically(path, text.encode(), files.SECRET_MODE)
+
+
+def load_backup_key(path: Path) -> BackupKeys:
+    """Read the keys that the institution keeps. Raises Refused `config.*` or `backup.wrong_key`."""
+    raw = _parse(path, files.read_secret(path), BACKUP_PREFIX, 2 * KEY_BYTES)
+    return BackupKeys(raw[:KEY_BYTES], raw[KEY_BYTES:])
+
+
+def _parse(path: Path, text: str, prefix: str, size: int) -> bytes:
+    match = re.fullmatch(f"{prefix}([0-9a-fA-F]{{{2 * size}}})", "".join(text.split()))
+    if match is None:
+        raise Refused("backup.wrong_key", f"{path}: expected `{prefix}` and {2 * size} hexadecimal digits")
+    return bytes.fromhex(match[1])

@@ -1,0 +1,108 @@
+"""Choose the key under which a backup encrypts an envelope, a key share or a patient's file.
+
+This is the patient's key if the ledger names a patient. Other items, such as private data and envelopes that are not
+anchored yet, each get a key of their own, which the first backup after their deletion destroys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.contracts.records import records, tombstones
+from consilium.database import Database, PatientRef, StoreSchema
+from consilium.database.keys import Key
+from consilium.ledger.trie_proof import key_hash
+from consilium.storage import schema
+from consilium.storage.kv import KeyValueReader
+
+SCHEMA: Final = StoreSchema("backup")
+ITEM_KEYS: Final = SCHEMA.table(
+    "item_keys", sa.Column("item", sa.LargeBinary, primary_key=True), journaled=True
+)
+"""The rows of the vault and the share store that have a key of their own."""
+
+
+class _State:
+    """The newest state in a chain store."""
+
+    def __init__(self, chain: KeyValueReader) -> None:
+        self._chain = chain
+
+    def get(self, key: bytes) -> bytes | None:
+        row = self._chain.get(schema.STATE + key_hash(key))
+        return None if row is None else schema.state_of(row)[1]
+
+
+class Owners:
+    """Finds or creates keys. A result of None means that the item has been erased and must be left out.
+
+    It reads the live stores and not their snapshots, so that it never creates a key after the erasure that should
+    destroy it.
+    """
+
+    def __init__(
+        self, database: Database, chain: KeyValueReader, vault: KeyValueReader, shares: KeyValueReader
+    ) -> None:
+        self._database, self._state = database, _State(chain)
+        self._vault, self._shares = vault, shares
+
+    def of_envelope(self, digest: bytes) -> Key | None:
+        """Return the key for an envelope."""
+        identifier = self._vault.get(schema.ANCHORED + digest) or b""
+        record = records.RECORDS.get(self._state, identifier) if identifier else None
+        if record is None:
+            return self._of_item(schema.ENVELOPE_SIZE + digest)
+        patient = records.patient_of(self._state, record)
+        return self._of_patient(patient, lambda: records.is_erased(self._state, record))
+
+    def of_share(self, row_key: bytes) -> Key | None:
+        """Return the key for a row of the share store."""
+        compartment, epoch = row_key[1:-8], int.from_bytes(row_key[-8:], "big")
+        known = records.COMPARTMENTS.get(self._state, compartment)
+        if known is None:
+            return self._of_item(row_key)
+        return self._of_patient(
+            known.patient, lambda: tombstones.shares_erased(self._state, known.patient, compartment, epoch)
+        )
+
+    def is_patient(self, identity: bytes) -> bool:
+        """Return whether an id is that of a patient on the ledger."""
+        return records.PATIENTS.get(self._state, identity) is not None
+
+    def of_file(self, patient: bytes) -> Key | None:
+        """Return the key for a file about a patient."""
+        return self._of_patient(patient, lambda: tombstones.patient_erased(self._state, patient))
+
+    def destroy_unused_keys(self) -> None:
+        """Destroy the keys of their own of the items that have been deleted."""
+        with self._database.read() as transaction:
+            gone = [
+                row.item
+                for page in transaction.pages(ITEM_KEYS)
+                for row in page
+                if (self._shares if row.item.startswith(schema.SHARE) else self._vault).get(row.item) is None
+            ]
+        for item in gone:
+            self._database.keys.destroy(self._item_ref(item))
+            with self._database.write() as transaction:
+                transaction.execute(ITEM_KEYS.delete().where(ITEM_KEYS.c.item == item))
+
+    def _of_patient(self, patient: bytes, is_erased: Callable[[], bool]) -> Key | None:
+        if is_erased():
+            return None
+        keys, ref = self._database.keys, self._database.patient_ref(patient)
+        if (key := keys.of_patient(ref)) is not None:
+            return key
+        with self._database.write():  # An erasure destroys the key under this lock.
+            return None if is_erased() else keys.require(ref)
+
+    def _of_item(self, row_key: bytes) -> Key:
+        with self._database.write() as transaction:
+            transaction.insert_new(ITEM_KEYS, {"item": row_key})
+        return self._database.keys.require(self._item_ref(row_key))
+
+    def _item_ref(self, row_key: bytes) -> PatientRef:
+        return PatientRef(self._database.lookup("backup item", row_key))

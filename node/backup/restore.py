@@ -1,0 +1,264 @@
+"""Restore an institution, or one of its stores, from a backup and the recovery key.
+
+A restore never overwrites data, and a failed one removes what it wrote. The configuration file gets its name last, so
+a node cannot start from an unfinished restore. The node applies the ledger's later erasures when it catches up.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Mapping
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import sqlalchemy as sa
+
+from consilium.appkit import plugins
+from consilium.config.editor import change_config
+from consilium.config.institution_wallet import open_wallet
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import Config, load_config
+from consilium.database import Database, layout, open_database, versions
+from consilium.database.backends import Backend, SqliteBackend
+from consilium.database.keys import KeyStore
+from consilium.database.opening import backends_of
+from consilium.database.schema import IDENTITY
+from consilium.ledger.errors import Refused
+from consilium.node.backup import folders, journal, key_store, stores, tables
+from consilium.node.backup.packs import PackReader, Progress
+from consilium.node.backup.repository import Repository, Section
+from consilium.node.stores import backup, disk
+from consilium.runtime import files
+from consilium.runtime.locks import folder_lock
+
+UNFINISHED_CONFIG: Final = f"{CONFIG_FILE}.restoring"
+_ITEM_NAMES: Final = {
+    Section.DATA: "files",
+    Section.VAULT: "envelopes",
+    Section.SHARES: "key_shares",
+    Section.DATABASE: "rows",
+}
+
+
+class Restore:
+    """One restore from a repository that is open with the recovery key.
+
+    Args:
+        backup_id: The backup, or None for the newest.
+        skips_damaged: Whether to leave out damaged packs instead of failing.
+        distrusts_journal: Whether to treat the journal as incomplete, because the operator knows that it is.
+    """
+
+    def __init__(
+        self,
+        repository: Repository,
+        backup_id: int | None,
+        progress: Progress,
+        *,
+        skips_damaged: bool = False,
+        distrusts_journal: bool = False,
+    ) -> None:
+        self._database_id = repository.identity().database_id
+        backups = repository.backups()
+        if not backups:
+            raise Refused("backup.missing", f"{repository.target} has no backup yet")
+        self._repository, self._distrusts_journal = repository, distrusts_journal
+        self._manifest = repository.manifest(backups[-1] if backup_id is None else backup_id)
+        self._reader = PackReader(repository, self._manifest, progress, skips_damaged=skips_damaged)
+        self._notes: list[str] = []
+        self._missing: list[bytes] = []
+        self._journal: dict[str, Any] | None = None
+
+    def everything(
+        self, folder: Path, settings: Mapping[str, str], *, keeps_database: bool = False
+    ) -> dict[str, Any]:
+        """Restore into an empty folder and an empty database, with some settings changed. Return the report.
+
+        With `keeps_database`, the folder uses the institution's PostgreSQL database, which has survived.
+        """
+        with ExitStack() as on_failure:
+            _claim_empty(folder, on_failure)
+            config = self._restore_folder(folder, settings)
+            if not config.data_dir.resolve().is_relative_to(config.folder):
+                _claim_empty(config.data_dir, on_failure)
+            with (
+                self._open_database(config) if keeps_database else self._restore_database(config, on_failure)
+            ):
+                self._restore_data(config, {"folder": folder, "data": config.data_dir})
+            (folder / UNFINISHED_CONFIG).rename(folder / CONFIG_FILE)
+            files.sync_folder(folder)
+            on_failure.pop_all()
+        return self._report()
+
+    def only(self, config: Config, section: Section) -> dict[str, Any]:
+        """Restore the missing database, data folder, vault or share store of a stopped node. Return the report."""
+        with folder_lock(config.data_dir / disk.CHAIN_FOLDER), ExitStack() as on_failure:
+            if disk.read_genesis(config).chain_id != self._manifest.chain_id:
+                raise Refused("backup.wrong_chain", str(self._repository.target))
+            id_file = config.folder / layout.ID_FILE
+            if id_file.exists() and id_file.read_text(errors="replace").strip() != self._database_id:
+                raise Refused("backup.foreign", str(self._repository.target))
+            if section == Section.DATABASE:
+                self._restore_database(config, on_failure).close()
+            elif section == Section.DATA:
+                _claim_empty(config.data_dir, on_failure)
+                with self._open_database(config):
+                    self._restore_data(config, {"data": config.data_dir})
+            else:
+                with self._open_database(config):
+                    self._restore_store(config, section)
+            on_failure.pop_all()
+        return self._report()
+
+    def _restore_folder(self, folder: Path, settings: Mapping[str, str]) -> Config:
+        staging = folder / backup.RESTORING_FOLDER
+        folders.restore_files(self._reader, Section.FOLDER, {"": staging})
+        if self._reader.skipped:
+            raise Refused(
+                "backup.damaged", f"{self._reader.skipped[0][1]}, and it holds the node's own files"
+            )
+        for path in staging.iterdir():
+            path.rename(folder / (UNFINISHED_CONFIG if path.name == CONFIG_FILE else path.name))
+        staging.rmdir()
+        config_file = folder / UNFINISHED_CONFIG
+        change_config(config_file, settings)
+        for setting, path in folders.external_files(load_config(config_file)).items():
+            copy = Path(folders.EXTERNAL_FOLDER, setting)
+            if path.exists():
+                (folder / copy).unlink(missing_ok=True)
+            elif (folder / copy).exists():
+                change_config(config_file, {setting: str(copy)})
+                self._notes.append(
+                    f"{path} does not exist, so {setting} now names its copy, {folder / copy}."
+                )
+        with suppress(OSError):  # The folder is missing, or it holds copies that are in use.
+            (folder / folders.EXTERNAL_FOLDER).rmdir()
+        return load_config(config_file)
+
+    def _open_database(self, config: Config) -> Database:
+        """Open the institution's existing database, whose key store then decrypts the patients' items."""
+        files.write_atomically(config.folder / layout.ID_FILE, f"{self._database_id}\n".encode())
+        database = open_database(config, open_wallet(config))
+        self._reader.keys = database.keys
+        return database
+
+    def _restore_data(self, config: Config, roots: dict[str, Path]) -> None:
+        """Restore the chain, the vault, the shares and the files below these roots."""
+        work = config.data_dir / backup.RESTORING_FOLDER
+        work.mkdir(0o700, parents=True)
+        folders.restore_files(self._reader, Section.DATA, roots)
+        for section in stores.FOLDERS:
+            stores.restore_store(self._reader, section, work)
+        if any(section == Section.CHAIN for section, _ in self._reader.skipped):
+            shutil.rmtree(work / disk.CHAIN_FOLDER)
+            disk.begin_chain(work / disk.CHAIN_FOLDER, disk.read_genesis(config))
+            self._notes.append("The chain is damaged in the backup, so the node fetches it from its peers.")
+        self._missing = backup.install_stores(config, work)
+
+    def _restore_store(self, config: Config, section: Section) -> None:
+        name = stores.FOLDERS[section]
+        if files.names_in(config.data_dir / name):
+            raise Refused(
+                "store.exists", f"{config.data_dir / name} exists; if it is damaged, rename it first"
+            )
+        work = config.data_dir / backup.RESTORING_FOLDER
+        shutil.rmtree(work, ignore_errors=True)
+        try:
+            stores.restore_store(self._reader, section, work)
+            (work / name).rename(config.data_dir / name)
+            files.sync_folder(config.data_dir)
+        finally:
+            shutil.rmtree(work, ignore_errors=True)
+
+    def _restore_database(self, config: Config, on_failure: ExitStack) -> Database:
+        """Restore the key store and the tables, replay the journal, and return the open database."""
+        repository, schemas, wallet = self._repository, plugins.schemas(), open_wallet(config)
+        definitions = repository.unseal(self._manifest.sealed, list[tables.StoreDefinition])
+        data, keys = backends_of(config, config.database.url)
+        for backend in (data, keys):
+            on_failure.enter_context(closing(backend))
+            _require_empty(backend)
+        for backend in (data, keys):
+            on_failure.callback(_empty, backend)
+        data.create()
+        with data.transaction(write=True) as connection:
+            created = tables.create_tables(connection, definitions, schemas)
+        keys_until = key_store.restore_key_store(repository, keys)
+        database = Database(data, KeyStore(keys, wallet.encryption_secret), config.folder, config, wallet)
+        self._reader.keys = database.keys
+        tables.restore_rows(self._reader, database, definitions, created)
+        reader = journal.JournalReader(repository, self._manifest.journal, keys_until)
+        stored_versions = {table.name: store.version for store in definitions for table in store.tables}
+        changes = journal.replay(reader, database, created, stored_versions)
+        gaps = [*reader.damage.values(), *sorted({*reader.gaps})]
+        gaps += ["the operator has marked it as incomplete"] if self._distrusts_journal else []
+        if any(section == Section.DATABASE for section, _ in self._reader.skipped):
+            gaps.append("rows of the backup are damaged")
+        self._journal = {"complete": not gaps, "until_ms": reader.time_ms, "changes": changes, "gaps": gaps}
+        for schema in schemas:
+            versions.upgrade(database, schema)
+        with database.write() as transaction:
+            for hook in (hook for schema in schemas for hook in schema.restore_hooks):
+                self._notes += hook(transaction, not gaps)
+            # Without this row, no process opens the database, so a killed restore cannot look finished.
+            transaction.insert(IDENTITY, {"id": self._database_id})
+        for name in sorted({store.name for store in definitions} - {schema.name for schema in schemas}):
+            self._notes.append(f"The store {name} was restored, but its application is not installed.")
+        files.write_atomically(config.folder / layout.ID_FILE, f"{self._database_id}\n".encode())
+        return database
+
+    def _report(self) -> dict[str, Any]:
+        return {
+            "backup": self._manifest.id,
+            "time_ms": self._manifest.time_ms,
+            "height": self._manifest.height,
+            "journal": self._journal,
+            "erased": {name: self._reader.erased[section] for section, name in _ITEM_NAMES.items()},
+            "missing_envelopes": [digest.hex() for digest in self._missing],
+            "skipped": [f"{section.name.lower()}: {detail}" for section, detail in self._reader.skipped],
+            "notes": self._notes,
+        }
+
+
+def _claim_empty(folder: Path, on_failure: ExitStack) -> None:
+    """Require an empty or missing folder, and empty it again after a failure."""
+    if found := sorted({*files.names_in(folder)} - files.NAMES_OF_DISKS):
+        raise Refused(
+            "store.exists",
+            f"{folder} holds {', '.join(found[:5])}; name an empty folder, or restore one store with --only",
+        )
+    if not folder.exists():
+        folder.mkdir(0o700, parents=True)
+        on_failure.callback(folder.rmdir)
+
+    @on_failure.callback
+    def clear() -> None:
+        for name in {*files.names_in(folder)} - files.NAMES_OF_DISKS:
+            if (folder / name).is_dir():
+                shutil.rmtree(folder / name)
+            else:
+                (folder / name).unlink()
+
+
+def _require_empty(backend: Backend) -> None:
+    if isinstance(backend, SqliteBackend):
+        if found := sorted(backend.path.parent.glob(f"{backend.path.name}*")):
+            raise Refused("backup.not_empty", f"{found[0]} exists")
+        return
+    with backend.connection() as connection:
+        if names := sa.inspect(connection).get_table_names(backend.schema):
+            raise Refused("backup.not_empty", f"{backend.name} has the table {names[0]}")
+
+
+def _empty(backend: Backend) -> None:
+    """Remove what a failed restore wrote to a database that was empty."""
+    if isinstance(backend, SqliteBackend):
+        backend.close()
+        for path in backend.path.parent.glob(f"{backend.path.name}*"):
+            path.unlink()
+        return
+    with suppress(Refused), backend.transaction(write=True) as connection:  # The server may be the cause.
+        for name in sa.inspect(connection).get_table_names(backend.schema):
+            sa.Table(name, sa.MetaData()).drop(connection)
+    backend.engine.dispose()

@@ -1,0 +1,205 @@
+"""Take backups on request, because only the node can read its open stores, and ship the journal.
+
+    POST /backups           take a backup
+    POST /backups/verify    verify the backups
+
+Both respond with lines of JSON: `{"done": N}` each second, and then `{"result": …}` or `{"error": …}`. The database's
+libraries are imported only if backups are configured.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+import structlog
+from aiohttp import web
+
+from consilium.appkit import plugins
+from consilium.config import backup_status
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import Config, load_config
+from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.node.rpc.streams import PIECE_TIMEOUT_S, Route
+from consilium.node.stores.disk import Stores
+from consilium.runtime import disk_errors
+from consilium.runtime.clock import monotonic_s, thread_cpu_s, wall_ms
+from consilium.runtime.threads import own_threads
+
+if TYPE_CHECKING:
+    from consilium.database import Database
+    from consilium.node.backup.journal import Shipper
+
+CREATE_PATH: Final = "/backups"
+VERIFY_PATH: Final = "/backups/verify"
+SHIP_EVERY_S: Final = 0.25
+HEAD_EVERY_S: Final = 60.0
+STATUS_EVERY_S: Final = 5.0
+PROGRESS_EVERY_S: Final = 1.0
+PAUSE_MAX_S: Final = 1.0
+
+_log = structlog.get_logger("consilium.backup")
+
+
+class BackupService:
+    """Serves the backup routes, and runs the journal's task. `database` is None if the node has no wallet."""
+
+    def __init__(self, config: Config, stores: Stores, database: Callable[[], Database] | None) -> None:
+        self._config, self._stores, self._database = config, stores, database
+        self._verified_ms = 0
+        self._shipped_s = monotonic_s()
+        self._reconfigured = asyncio.Event()
+
+    @property
+    def routes(self) -> tuple[Route, ...]:
+        """The routes to add to the RPC server."""
+        return (
+            Route("POST", CREATE_PATH, partial(self._respond, self._create)),
+            Route("POST", VERIFY_PATH, partial(self._respond, self._verify)),
+        )
+
+    def ages_s(self) -> tuple[float, float] | None:
+        """Return the ages of the newest verified backup and of the journal, or None if backups are not configured."""
+        if not self._config.backup.target:
+            return None
+        backup_s = max(0, wall_ms() - self._verified_ms) / 1_000 if self._verified_ms else float("inf")
+        return backup_s, monotonic_s() - self._shipped_s
+
+    async def watch_status(self) -> None:
+        """Follow the status file, which commands also write."""
+        while True:
+            if not self._config.backup.target:
+                await self._reconfigured.wait()
+            await asyncio.to_thread(self._read_status)
+            await asyncio.sleep(STATUS_EVERY_S)
+
+    async def ship_journal(self) -> None:
+        """Ship the journal while a target is configured."""
+        while True:
+            config = self._config
+            if not config.backup.target or self._database is None:
+                await asyncio.to_thread(self._turn_off)
+                await self._reconfigured.wait()
+                self._reconfigured.clear()
+                continue
+            with ExitStack() as stack:
+                shipper = await asyncio.to_thread(self._open_shipper, config, stack)
+                await self._ship_with(config, shipper)
+
+    async def _ship_with(self, config: Config, shipper: Shipper) -> None:
+        from consilium.node.backup.workspace import journal_lock
+
+        def ship(*, writes_head: bool) -> None:
+            with journal_lock(config):
+                shipper.ship(always_writes_head=writes_head)
+
+        head_due_s = 0.0
+        while self._config is config:
+            began_s = monotonic_s()
+            await asyncio.to_thread(ship, writes_head=began_s >= head_due_s)
+            self._shipped_s = began_s
+            if began_s >= head_due_s:
+                head_due_s = began_s + HEAD_EVERY_S
+            await asyncio.sleep(SHIP_EVERY_S)
+
+    def _open_shipper(self, config: Config, stack: ExitStack) -> Shipper:
+        from consilium.node.backup.journal import Shipper
+        from consilium.node.backup.repository import open_repository
+
+        repository = stack.enter_context(open_repository(config))
+        return Shipper(repository, self._open_database(), plugins.schemas(), wall_ms)
+
+    def _turn_off(self) -> None:
+        """Remove the journal's triggers if backups were configured before."""
+        status = self._config.data_dir / backup_status.FILE
+        if self._database is not None and backup_status.read_status(status.parent).newest:
+            from consilium.node.backup.journal import stop_recording
+
+            stop_recording(self._database(), plugins.schemas())
+            status.unlink()
+
+    def _open_database(self) -> Database:
+        if self._database is None:
+            raise Refused("backup.not_configured", "the node has no institution's wallet")
+        return self._database()
+
+    def _read_status(self) -> None:
+        self._verified_ms = backup_status.read_status(self._config.data_dir).verified_ms
+
+    def _create(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
+        from consilium.node.backup.create import create_backup
+
+        result = create_backup(config, self._open_database(), self._stores, wall_ms, progress)
+        _log.info("backup.created", backup=result["backup"], bytes=result["bytes_written"])
+        return result
+
+    def _verify(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
+        from consilium.node.backup.verify import verify_backups
+
+        result = verify_backups(config, progress)
+        self._read_status()
+        return result
+
+    async def _respond(
+        self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], request: web.Request
+    ) -> web.StreamResponse:
+        """Run the work in a thread and stream its progress. The work stops if the client disconnects."""
+        response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
+        pace = _Pace()
+        with own_threads("backups"):
+            job = asyncio.create_task(self._outcome(work, pace))
+        try:
+            with suppress(TimeoutError, ConnectionError):
+                await response.prepare(request)
+                is_done = False
+                while not is_done:
+                    is_done = bool((await asyncio.wait([job], timeout=PROGRESS_EVERY_S))[0])
+                    line = job.result() if is_done else {"done": pace.done}
+                    async with asyncio.timeout(PIECE_TIMEOUT_S):
+                        await response.write(msgspec.json.encode(line) + b"\n")
+                await response.write_eof()
+        finally:
+            pace.cancelled.set()
+            job.cancel()
+        return response
+
+    async def _outcome(
+        self, work: Callable[[Config, Callable[[int], None]], dict[str, Any]], pace: _Pace
+    ) -> dict[str, Any]:
+        try:
+            # The operator may have set up backups since the node started.
+            fresh = await asyncio.to_thread(load_config, self._config.folder / CONFIG_FILE)
+            if fresh.backup != self._config.backup:
+                self._config = msgspec.structs.replace(self._config, backup=fresh.backup)
+                self._shipped_s = monotonic_s()
+                self._reconfigured.set()
+            return {"result": await asyncio.to_thread(work, self._config, pace)}
+        except Refused as refusal:
+            failure = refusal
+        except InvariantBroken as broken:
+            failure = disk_errors.damage(broken)
+        except OSError as error:
+            failure = disk_errors.refusal_of(error) or Refused("backup.unreachable", str(error))
+        _log.warning("backup.failed", code=failure.code, reason=failure.detail)
+        return {"error": {"code": failure.code, "detail": failure.detail}}
+
+
+class _Pace:
+    """A progress callback that leaves at least half of the interpreter's time to consensus, and can cancel the work."""
+
+    def __init__(self) -> None:
+        self.done = 0
+        self.cancelled = threading.Event()
+        self._cpu_s: float | None = None
+
+    def __call__(self, done: int) -> None:
+        self.done = done
+        used_s = 0.0 if self._cpu_s is None else thread_cpu_s() - self._cpu_s
+        if self.cancelled.wait(min(used_s, PAUSE_MAX_S)):
+            raise Refused("rpc.shutting_down", "the backup was cancelled")
+        self._cpu_s = thread_cpu_s()

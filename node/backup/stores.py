@@ -1,0 +1,97 @@
+"""Back up and restore the chain, the vault and the key shares. An item is a list of rows.
+
+Envelopes and the contents of blocks never change, so a backup reads only the new ones. It compares all other rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from functools import cache, partial
+from itertools import takewhile
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from consilium.node.backup.owners import Owners
+from consilium.node.backup.packs import PackReader, PackWriter
+from consilium.node.backup.repository import Section
+from consilium.node.stores import disk
+from consilium.storage import pruning, schema
+from consilium.storage.kv import KeyValueReader
+from consilium.storage.leveldb import LevelKV
+from consilium.storage.vault.port import Totals
+from consilium.storage.vault.rows import row_in, totals_write
+
+FOLDERS: Final = {
+    Section.CHAIN: disk.CHAIN_FOLDER,
+    Section.VAULT: disk.VAULT_FOLDER,
+    Section.SHARES: disk.SHARES_FOLDER,
+}
+_BLOCK_CONTENTS: Final = (schema.BATCH, schema.LEAVES, schema.EVENT)
+
+Rows: TypeAlias = list[tuple[bytes, bytes]]
+
+
+def save_chain(writer: PackWriter, chain: KeyValueReader, height: int) -> None:
+    """Add a snapshot of the chain, whose tip is at `height`."""
+    writer.begin(Section.CHAIN)
+    first = min(height, max(pruning.lowest_kept(chain), pruning.base_of(chain) + 1))
+    store_format = chain.get(schema.FORMAT) or b""
+    # The next block commits to a block's contents and results, so it identifies their version.
+    for key, following in chain.iterate(schema.BLOCK, start=schema.at_height(schema.BLOCK, first + 1)):
+        at = schema.height_in(key) - 1
+        if at < height and not writer.keep(schema.at_height(b"\x00", at), store_format + following):
+            writer.add([row for kind in _BLOCK_CONTENTS for row in chain.iterate(schema.at_height(kind, at))])
+    for kind in _BLOCK_CONTENTS:
+        _save_rows(writer, takewhile(lambda row: schema.height_in(row[0]) < first, chain.iterate(kind)))
+        _save_rows(writer, chain.iterate(kind, start=schema.at_height(kind, height)))
+    _save_rows(writer, _rows_except(chain, _BLOCK_CONTENTS))
+
+
+def save_vault(writer: PackWriter, vault: KeyValueReader, owners: Owners) -> None:
+    """Add a snapshot of the vault, without the chunks of unfinished uploads."""
+    writer.begin(Section.VAULT)
+    for name, metadata in vault.iterate(schema.ENVELOPE_SIZE):
+        digest = name[1:]
+        owner = cache(partial(owners.of_envelope, digest))
+        if not writer.keep(name, metadata) and (key := owner()) is not None:
+            writer.add([(name, metadata), *vault.iterate(schema.ENVELOPE + digest)], key)
+        for piece in row_in(metadata).piece_keys():
+            if not writer.keep(piece, digest) and (key := owner()) is not None:
+                writer.add(list(vault.iterate(piece)), key, is_chunk=True)
+    _save_rows(writer, _rows_except(vault, (schema.ENVELOPE_SIZE, schema.ENVELOPE, schema.PIECE)))
+
+
+def save_shares(writer: PackWriter, shares: KeyValueReader, owners: Owners) -> None:
+    """Add a snapshot of the share store."""
+    writer.begin(Section.SHARES)
+    for name, share in shares.iterate(schema.SHARE):
+        if not writer.keep(name, share) and (key := owners.of_share(name)) is not None:
+            writer.add([(name, share)], key)
+    _save_rows(writer, _rows_except(shares, (schema.SHARE,)))
+
+
+def restore_store(reader: PackReader, section: Section, work: Path) -> None:
+    """Write a section's rows to a new store below `work`."""
+    envelopes = size = 0
+    with closing(LevelKV(work / FOLDERS[section], create=True)) as store:
+        for items in reader.read(section, Rows):
+            rows = [row for item in items for row in item]
+            store.write(rows, sync=False)
+            if section == Section.VAULT:
+                sizes = [row_in(value).size for key, value in rows if key.startswith(schema.ENVELOPE_SIZE)]
+                envelopes, size = envelopes + len(sizes), size + sum(sizes)
+        # The stored totals also count the envelopes that have been erased since.
+        store.write([totals_write(Totals(envelopes, size))] if section == Section.VAULT else [], sync=True)
+
+
+def _save_rows(writer: PackWriter, rows: Iterable[tuple[bytes, bytes]]) -> None:
+    for row in rows:
+        if not writer.keep(*row):
+            writer.add([row])
+
+
+def _rows_except(store: KeyValueReader, kinds: tuple[bytes, ...]) -> Iterator[tuple[bytes, bytes]]:
+    for first_byte in range(256):
+        if (kind := bytes((first_byte,))) not in kinds:
+            yield from store.iterate(kind)

@@ -1,0 +1,220 @@
+"""Back up and restore the database's tables. An item is one row.
+
+A backup records each table's definition. A restore can therefore load the tables of an older version and then migrate
+them, and it keeps the tables of an application that is not installed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Final, TypeAlias
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.database import Database, DatabaseTransaction, PatientRef, StoreSchema
+from consilium.database.keys import Key
+from consilium.database.schema import PATIENT, STORES
+from consilium.ledger.errors import Refused
+from consilium.node.backup.packs import PackReader, PackWriter
+from consilium.node.backup.repository import Section, encode
+
+CACHED_KEYS_MAX: Final = 4_096
+
+Row: TypeAlias = tuple[str, list[Any]]
+"""A table's name, and the values of one row in the order of its columns."""
+
+_NATIVE_TYPES: Final = (sa.LargeBinary, sa.String, sa.Integer, sa.Boolean, sa.Float, sa.JSON)
+_LITERAL: Final = re.compile(r"(-?[0-9.]+|'[^']*'|true|false)(::[a-z ]+)?")
+
+
+class ColumnDefinition(msgspec.Struct, frozen=True):
+    """A column. `type` names a generic SQLAlchemy type, and `default` is an SQL literal."""
+
+    name: str
+    type: str
+    nullable: bool
+    default: str | None
+
+
+class IndexDefinition(msgspec.Struct, frozen=True):
+    """An index or a unique constraint. `where` is the condition of a partial index."""
+
+    name: str
+    columns: list[str]
+    unique: bool
+    where: str | None = None
+
+
+class TableDefinition(msgspec.Struct, frozen=True):
+    """A table, independent of the database engine."""
+
+    name: str
+    columns: list[ColumnDefinition]
+    primary_key: list[str]
+    indexes: list[IndexDefinition]
+
+
+class StoreDefinition(msgspec.Struct, frozen=True):
+    """A store as it was when the backup was taken."""
+
+    name: str
+    version: int
+    written_by: str
+    tables: list[TableDefinition]
+
+
+def save_tables(
+    writer: PackWriter, snapshot: DatabaseTransaction, schemas: Sequence[StoreSchema]
+) -> list[StoreDefinition]:
+    """Add the rows of all stores in the database, and return the stores' definitions."""
+    writer.begin(Section.DATABASE)
+    stores = []
+    for store, tables in _stored_tables(snapshot, schemas):
+        definitions = [_define(snapshot.connection, table) for table in tables]
+        stores.append(StoreDefinition(store.name, store.version, store.written_by, definitions))
+        for table in tables:
+            if table.info.get("backed_up", True):
+                _save_rows(writer, snapshot, table, store.version)
+    return stores
+
+
+def create_tables(
+    connection: sa.Connection, stores: Sequence[StoreDefinition], schemas: Sequence[StoreSchema]
+) -> dict[str, sa.Table]:
+    """Create the backup's tables in their recorded versions, and return them by name."""
+    declared = {(schema.name, schema.version): schema for schema in schemas}
+    tables: dict[str, sa.Table] = {}
+    for store in stores:
+        schema = declared.get((store.name, store.version))
+        metadata = sa.MetaData() if schema is None else schema.metadata
+        for definition in store.tables:
+            if definition.name not in metadata.tables:
+                _declare(metadata, definition)
+        metadata.create_all(connection)
+        tables |= metadata.tables
+    versions = [{"name": one.name, "version": one.version, "written_by": one.written_by} for one in stores]
+    connection.execute(STORES.insert(), versions)
+    return tables
+
+
+def restore_rows(
+    reader: PackReader, database: Database, stores: Sequence[StoreDefinition], tables: Mapping[str, sa.Table]
+) -> None:
+    """Insert the backup's rows into the tables from `create_tables`."""
+    columns = {table.name: [one.name for one in table.columns] for store in stores for table in store.tables}
+    for rows in reader.read(Section.DATABASE, Row):
+        by_table: dict[str, list[dict[str, Any]]] = defaultdict(list)
+        for name, values in rows:
+            by_table[name].append(typed(tables[name], zip(columns[name], values, strict=True)))
+        with database.write() as transaction:
+            for name, batch in by_table.items():
+                transaction.insert(tables[name], batch)
+
+
+def typed(table: sa.Table, values: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+    """Convert decoded values to their columns' types. MessagePack has no dates or decimals."""
+    return {
+        name: value
+        if value is None or isinstance(table.c[name].type, _NATIVE_TYPES)
+        else msgspec.convert(value, table.c[name].type.python_type)
+        for name, value in values
+    }
+
+
+def key_of_rows(database: Database, table: sa.Table, patient: PatientRef) -> Key | None:
+    """Return the key for a patient's rows, or None if the patient has been erased since they were read."""
+    if (key := database.keys.of_patient(patient)) is not None:
+        return key
+    with database.write() as transaction:  # An erasure destroys the key under this lock.
+        row = transaction.execute(table.select().where(table.c[PATIENT] == patient).limit(1)).first()
+        return None if row is None else database.keys.require(patient)
+
+
+def _save_rows(writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Table, version: int) -> None:
+    @lru_cache(CACHED_KEYS_MAX)
+    def key_of(patient: PatientRef) -> Key | None:
+        return key_of_rows(snapshot.database, table, patient)
+
+    layout = encode((version, table.c.keys()))
+    key_positions = [table.c.keys().index(column.name) for column in table.primary_key]
+    for page in snapshot.pages(table):
+        for row in page:
+            values = list(row)
+            name = encode((table.name, [values[position] for position in key_positions]))
+            if writer.keep(writer.fingerprint(name), layout + encode(values)):
+                continue
+            patient = row._mapping.get(PATIENT)
+            if not isinstance(patient, bytes):
+                writer.add((table.name, values))
+            elif (key := key_of(PatientRef(patient))) is not None:
+                writer.add((table.name, values), key)
+
+
+def _stored_tables(
+    snapshot: DatabaseTransaction, schemas: Sequence[StoreSchema]
+) -> list[tuple[sa.Row[Any], list[sa.Table]]]:
+    """Return each store in the database with its tables. Those that no installed program declares are reflected."""
+    declared = {name: table for schema in schemas for name, table in schema.metadata.tables.items()}
+    stores = {row.name: row for row in snapshot.execute(STORES.select())}
+    for schema in schemas:
+        if stores[schema.name].version != schema.version:
+            raise Refused("codec.newer_version", f"another program has upgraded the store {schema.name}")
+    tables = {schema.name: schema.tables for schema in schemas}
+    for name in sa.inspect(snapshot.connection).get_table_names():
+        owners = [store for store in stores if name.startswith(f"{store}_")]
+        if owners and name not in declared:
+            reflected = sa.Table(name, sa.MetaData(), autoload_with=snapshot.connection)
+            tables.setdefault(max(owners, key=len), []).append(reflected)
+    return [(row, tables.get(name, [])) for name, row in stores.items()]
+
+
+def _define(connection: sa.Connection, table: sa.Table) -> TableDefinition:
+    inspector = sa.inspect(connection)
+    stored = {column["name"]: column for column in inspector.get_columns(table.name)}
+    columns = []
+    for name in table.c.keys():  # noqa: SIM118 (iterating over `table.c` yields the columns)
+        default = _LITERAL.fullmatch(stored[name].get("default") or "")
+        kind = type(stored[name]["type"].as_generic()).__name__
+        columns.append(
+            ColumnDefinition(name, kind, stored[name]["nullable"], default[1] if default else None)
+        )
+    indexes = [
+        IndexDefinition(one["name"] or "", one["column_names"], unique=True)
+        for one in inspector.get_unique_constraints(table.name)
+    ]
+    for index in inspector.get_indexes(table.name):
+        if "duplicates_constraint" not in index:
+            options = index.get("dialect_options", {})
+            where = next((str(value) for key, value in options.items() if key.endswith("_where")), None)
+            names = [name for name in index["column_names"] if name]
+            indexes.append(IndexDefinition(index["name"] or "", names, bool(index["unique"]), where))
+    return TableDefinition(table.name, columns, [column.name for column in table.primary_key], indexes)
+
+
+def _declare(metadata: sa.MetaData, table: TableDefinition) -> None:
+    items: list[sa.schema.SchemaItem] = [
+        sa.Column(
+            one.name,
+            getattr(sa.types, one.type)(),
+            nullable=one.nullable,
+            server_default=None if one.default is None else sa.text(one.default),
+            autoincrement=False,
+        )
+        for one in table.columns
+    ]
+    for index in table.indexes:
+        where = None if index.where is None else sa.text(index.where)
+        items.append(
+            sa.Index(
+                index.name, *index.columns, unique=index.unique, sqlite_where=where, postgresql_where=where
+            )
+            if index.name
+            else sa.UniqueConstraint(*index.columns)
+        )
+    sa.Table(
+        table.name, metadata, *items, sa.PrimaryKeyConstraint(*table.primary_key), implicit_returning=False
+    )

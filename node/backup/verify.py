@@ -1,0 +1,125 @@
+"""Verify every backup at a target, and report the state of the backups."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import sqlalchemy as sa
+
+from consilium.appkit import plugins
+from consilium.config.backup_status import read_status, update_status
+from consilium.config.loader import Config
+from consilium.database import Database
+from consilium.database.journal import CHANGES, SCHEMA, is_recording, journaled_tables
+from consilium.ledger.errors import Refused
+from consilium.node.backup import key_store
+from consilium.node.backup.journal import JournalReader
+from consilium.node.backup.keys import BackupKeys
+from consilium.node.backup.packs import Progress
+from consilium.node.backup.repository import (
+    KEYS,
+    MANIFESTS,
+    Manifest,
+    Pack,
+    Repository,
+    is_damage,
+    manifest_name,
+    open_repository,
+)
+from consilium.node.backup.workspace import backup_lock
+
+
+def verify_backups(config: Config, progress: Progress, recovery: BackupKeys | None = None) -> dict[str, Any]:
+    """Read every object that a backup needs and check its signature. With the recovery key, also decrypt it.
+
+    Record the newest backup as verified if it is restorable with its journal. `problems` in the result lists every
+    damaged or missing object.
+    """
+    with backup_lock(config), open_repository(config, recovery) as repository:
+        repository.identity()
+        known = read_status(config.data_dir).newest
+        numbers = sorted({*repository.backups(), *([int(known)] if known else [])})
+        damage = {} if numbers else {MANIFESTS: f"{repository.target} has no backup yet"}
+        checked: set[str] = set()
+        intact, newest = [], None
+        for number in numbers:
+            newest = repository.read_intact(manifest_name(number), Manifest, damage)
+            if newest is not None:
+                names = {use.name for use in newest.packs}
+                for name in sorted(names - checked):
+                    _check_sealed(repository, repository.read_intact(name, Pack, damage))
+                    checked.add(name)
+                    progress(len(checked))
+                intact += [] if names & damage.keys() else [number]
+        keys_until = _verify_key_store(repository, damage) if numbers else None
+        intact = [] if keys_until is None else intact
+        gaps: list[str] = []
+        if newest is not None and keys_until is not None:
+            reader = JournalReader(repository, newest.journal, keys_until)
+            for segment, _ in reader.segments():
+                _check_sealed(repository, segment)
+                progress(len(checked))
+            damage |= reader.damage
+            gaps = sorted({*reader.gaps})
+            if newest.id in intact and not reader.damage:
+                update_status(config.data_dir, verified=str(newest.id), verified_ms=newest.time_ms)
+        update_status(config.data_dir, damaged=tuple(damage))
+        return {
+            "intact": intact,
+            "damaged": [number for number in numbers if number not in intact],
+            "problems": list(damage.values()),
+            "journal_gaps": gaps,
+        }
+
+
+def list_backups(repository: Repository) -> list[dict[str, Any]]:
+    """Return each backup's id, time and height. A backup whose manifest is damaged has no time or height."""
+    repository.identity()
+    rows = []
+    for number in repository.backups():
+        manifest = repository.read_intact(manifest_name(number), Manifest, {})
+        time_ms, height = (manifest.time_ms, manifest.height) if manifest else (None, None)
+        rows.append({"backup": number, "time_ms": time_ms, "height": height})
+    return rows
+
+
+def backup_state(config: Config, database: Database) -> dict[str, Any]:
+    """Return the newest backups, and the erasures and changes that have not reached the target."""
+    if not config.backup.target:
+        raise Refused("backup.not_configured", f"{config.folder}: [backup] target is empty")
+    status = read_status(config.data_dir)
+    database.prepare(SCHEMA)
+    with database.read() as snapshot:
+        changes = snapshot.execute(sa.select(sa.func.count()).select_from(CHANGES)).scalar_one()
+        recording = is_recording(snapshot, journaled_tables(plugins.schemas()).values())
+    return {
+        "target": config.backup.target,
+        "newest": int(status.newest) if status.newest else None,
+        "newest_ms": status.newest_ms or None,
+        "verified": int(status.verified) if status.verified else None,
+        "verified_ms": status.verified_ms or None,
+        "damaged_objects": len(status.damaged),
+        "erasures_waiting": len(database.keys.destroyed()),
+        "journal_recording": recording,
+        "changes_waiting": changes,
+    }
+
+
+def _verify_key_store(repository: Repository, damage: dict[str, str]) -> int | None:
+    """Return the last journal segment whose keys are in the key store's copy, or None if that copy is unusable."""
+    journal = None
+    try:
+        for part in key_store.read_parts(repository):
+            _check_sealed(repository, part)
+            journal = part.journal
+    except Refused as refusal:
+        if not is_damage(refusal):
+            raise
+        damage[KEYS] = refusal.detail
+        return None
+    return journal
+
+
+def _check_sealed(repository: Repository, value: Any) -> None:
+    if value is not None and repository.keys.secret is not None:
+        repository.keys.decrypt(value.sealed)

@@ -1,0 +1,26 @@
+"""The metrics of the institution's backups. They are absent if no backup target is configured."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.registry import Collector
+
+from consilium.node.metrics.descriptions import named
+
+
+class BackupCollector(Collector):
+    """Collects the ages of the newest verified backup and of the journal."""
+
+    def __init__(self, ages_s: Callable[[], tuple[float, float] | None]) -> None:
+        self._ages_s = ages_s
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        backup = GaugeMetricFamily(*named("consilium_backup_age_seconds"))
+        journal = GaugeMetricFamily(*named("consilium_backup_journal_age_seconds"))
+        if (ages_s := self._ages_s()) is not None:
+            backup.add_metric([], ages_s[0])
+            journal.add_metric([], ages_s[1])
+        yield backup
+        yield journal
