@@ -28,11 +28,20 @@ def test_a_service_runs_a_command_that_exists(unit: Path) -> None:
     path, *words = shlex.split(line)
     assert path.endswith("/bin/consilium")
     parse_command(words)
-    assert _values(unit, "ExecReload") == ["/bin/kill -HUP $MAINPID"]
+    if _values(unit, "Type") != ["oneshot"]:
+        assert _values(unit, "ExecReload") == ["/bin/kill -HUP $MAINPID"]
     (state,) = _values(unit, "StateDirectory")
     assert words[-1].startswith(f"/var/lib/{state}/")
     (user,) = _values(unit, "User")
     assert f"u {user} " in (DEPLOY / "systemd" / "consilium.sysusers.conf").read_text("utf-8")
+
+
+def test_the_node_and_the_backup_may_write_to_the_same_target() -> None:
+    node, backup = (
+        _values(DEPLOY / "systemd" / f"{name}.service", "ReadWritePaths")
+        for name in ("consilium", "consilium-backup")
+    )
+    assert node == backup != []
 
 
 def test_a_node_that_contradicts_itself_is_not_started_again() -> None:
@@ -44,11 +53,12 @@ def test_a_node_that_contradicts_itself_is_not_started_again() -> None:
 def test_systemd_takes_the_services(tmp_path: Path) -> None:
     """With this Python as the program, because systemd looks whether that is there."""
     analyze = program("systemd-analyze")
-    for unit in UNITS:
+    units = [*UNITS, *(DEPLOY / "systemd").glob("*.timer")]
+    for unit in units:
         text = re.sub(r"(?m)^(ExecStart=)\S+", rf"\1{sys.executable}", unit.read_text("utf-8"))
         (tmp_path / unit.name).write_text(text, "utf-8")
     done = subprocess.run(
-        [analyze, "verify", *(str(tmp_path / unit.name) for unit in UNITS)], capture_output=True, text=True
+        [analyze, "verify", *(str(tmp_path / unit.name) for unit in units)], capture_output=True, text=True
     )
     ours = [line for line in done.stderr.splitlines() if "consilium" in line]
     assert (done.returncode, ours) == (0, []), done.stderr
