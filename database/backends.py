@@ -103,8 +103,14 @@ class Backend(ABC):
     @contextmanager
     def connection(self) -> Iterator[sa.Connection]:
         """Yield a connection outside a transaction. Failures of the engine become Refused `database.*`."""
-        with self._engine_errors(), self.engine.connect() as connection:
-            yield connection
+        pool = self.engine.pool
+        try:
+            with self._engine_errors(), self.engine.connect() as connection:
+                yield connection
+        finally:
+            if not self.close.alive:  # A cancelled task's thread has returned its connection after `close`.
+                pool.dispose()
+                self.engine.pool.dispose()
 
     @contextmanager
     def _engine_errors(self) -> Iterator[None]:

@@ -6,6 +6,7 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from importlib import import_module
 from pathlib import Path
 from typing import Final, ParamSpec, Self, TypeVar
 
@@ -75,6 +76,8 @@ class Database:
             return
         if self._current is not None:
             raise RuntimeError(f"prepare the store {schema.name} before a transaction begins")
+        for name in schema.after:
+            self.prepare(import_module(name).SCHEMA)
         versions.upgrade(self, schema)
         legacy.import_files(self, schema, legacy_paths)
         self._prepared.add(schema.name)

@@ -13,6 +13,11 @@ if TYPE_CHECKING:
 
 BUILT_IN: Final[tuple[str, ...]] = (
     # Ingestion
+    "consilium.ingest.matching.tables",
+    "consilium.database.managed_wallets",
+    "consilium.ingest.queue.tables",
+    "consilium.gateway.mllp.tables",
+    "consilium.gateway.connector.tables",
     # The endpoint
     "consilium.gateway.audit.outbox",
     # The node

@@ -37,11 +37,13 @@ class StoreSchema:
     Args:
         name: The store's name, and the prefix of its tables.
         legacy: The full name of a module that imports an earlier release's files (`database.legacy`).
+        after: The modules of the stores that must be prepared first, because this one reads their tables.
     """
 
-    def __init__(self, name: str, *, legacy: str | None = None) -> None:
+    def __init__(self, name: str, *, legacy: str | None = None, after: tuple[str, ...] = ()) -> None:
         self.name = name
         self.legacy = legacy
+        self.after = after
         self.metadata = sa.MetaData()
         self.migrations: list[Migration] = []
         self.erasure_hooks: list[ErasureHook] = []

@@ -167,9 +167,9 @@ AREAS: Final = {
             "Set `ca_file` in `[follow]` to the certificate of the hospital's certificate authority.",
         ),
         "following.unusable": CatalogueEntry(
-            "The FHIR connector's state database cannot be read or written.",
-            "Check the disk. If the file is damaged, delete its folder. The connector then reads everything "
-            "again, without creating duplicates.",
+            "The FHIR connector's state from an earlier release is damaged.",
+            "Delete its folder in `data/following`. The connector then reads everything again, without creating "
+            "duplicates.",
         ),
     },
     "HL7 v2 over MLLP": {
@@ -209,8 +209,8 @@ AREAS: Final = {
             "Configure the sender to set a control ID in each message.",
         ),
         "mllp.unusable": CatalogueEntry(
-            "The MLLP listener's message database cannot be read or written.",
-            "Check the disk and the permissions of `data/gateway/messages.sqlite` in the node's folder.",
+            "The MLLP listener's message store from an earlier release is damaged.",
+            "Restore `data/gateway/messages.sqlite` from a copy, and run `consilium node migrate`.",
         ),
     },
     "Searching a FHIR endpoint": {

@@ -91,15 +91,22 @@ AREAS: Final = {
             "Send the Patient resource before or with the records. If no new patient is accepted, check "
             "that `[intake] patients_folder` is set.",
         ),
+        "receiving.taken_over": CatalogueEntry(
+            "Another process has taken over the recording of a patient's queued records, or the patient was erased.",
+            "No action is needed. If it happens often, check the gateways' clocks and their database connections.",
+        ),
+        "records.enrolment_suspended": CatalogueEntry(
+            "A restore has suspended the enrolment of new patients, because some may already have an account.",
+            "Link the patients who were enrolled after the backup with `consilium records import --patient ID`. Then "
+            "run `consilium database confirm`, and send the records again.",
+        ),
         "records.imported_before": CatalogueEntry(
             "This institution has already imported this file, and its records are on the ledger.",
             "No action is needed. To import every record a second time, use `--again`.",
         ),
         "records.journal_unusable": CatalogueEntry(
-            "The institution's import journal, in the folder with the node's keys, cannot be read or "
-            "written.",
-            "Check the file, its permissions and the free disk space. The journal is the only record of "
-            "which files were imported.",
+            "The import journal of an earlier release, `intake.sqlite`, is damaged.",
+            "Restore the file from a copy, and run `consilium node migrate`.",
         ),
         "records.other_custodian": CatalogueEntry(
             "Another institution is the patient's custodian. It cannot fetch the encrypted records from "

@@ -1,60 +1,76 @@
-"""Erase the institution's local mapping from a ledger account to a person.
+"""Erase an institution's data about a patient, including the link from their ledger account to the person.
 
-The ledger holds only pseudonyms. The import journal and, for a managed account, the wallet file link a pseudonym to a
-person. Once both are gone, Consilium's files on this machine no longer identify the account's owner.
-
-Files are deleted or rewritten normally. The operator must deal with copies in free disk blocks, snapshots and backups
-(see docs/concepts/erasure.md).
+The ledger holds only pseudonyms. The institution's database and any wallet file outside it link a pseudonym to a
+person. The operator must deal with copies of such files in snapshots and backups (docs/concepts/erasure.md).
 """
 
 from __future__ import annotations
 
-import os
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from consilium.ingest.intake import wallet_path
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.contracts.records.tombstones import Tombstones
+from consilium.database import Database, StoreSchema, wallet_folder
+from consilium.ingest.queue import erasure
 from consilium.ledger.errors import Refused
+from consilium.runtime.files import names_in, sync_folder
 
 
 @dataclass(frozen=True, slots=True)
 class IdentityErasureResult:
-    """What was erased: the journal's person entry, the number of import entries, and the wallet file."""
+    """What was erased: the journal's person entry, the number of import entries, and the wallet."""
 
     person: bool
     imports: int
     wallet: Path | None
 
 
-def destroy_mapping(folder: Path, identity: bytes, *wallets: Path) -> IdentityErasureResult:
-    """Erase an account's (16 bytes) mapping from the node's journal and the wallet folders. Safe to repeat after a
-    crash.
+def apply_erasure(
+    database: Database, schemas: Iterable[StoreSchema], institution: bytes, patient: bytes, stones: Tombstones
+) -> None:
+    """Apply the ledger's erasure of a whole patient to the database. It is idempotent.
+
+    If the institution's legal hold spares its records, only the patient's pending records are deleted.
 
     Raises:
-        Refused: `records.journal_unusable` or `wallet.unwritable`.
+        Refused: `database.*`.
     """
-    path = folder / JOURNAL_FILE
-    if not path.exists():
-        return IdentityErasureResult(person=False, imports=0, wallet=None)
-    journal = IntakeJournal(path)
-    person = journal.person(identity)
-    # Delete the wallet first, because its file name comes from the journal.
-    removed = [] if person is None else [_remove(wallet_path(one, person)) for one in wallets]
-    wallet = next(filter(None, removed), None)
-    return IdentityErasureResult(person is not None, journal.forget(identity), wallet)
+    if all(institution in stone.spared for stone in stones.stones):
+        erasure.stop_ingestion(database, patient)
+    else:
+        database.erase(patient, schemas)
 
 
-def _remove(path: Path) -> Path | None:
+def destroy_mapping(
+    database: Database, schemas: Iterable[StoreSchema], identity: bytes, wallets: Path | None = None
+) -> IdentityErasureResult:
+    """Erase an account from the database, and delete its file in the folder `wallets`. It is safe to repeat.
+
+    The first result also reports what the node has already erased automatically.
+
+    Raises:
+        Refused: `database.*` or `wallet.unwritable`.
+    """
+    database.erase(identity, schemas)
+    report, config = erasure.report_of(database, identity), database.config
+    own = None if config is None else wallet_folder.folder_of(config)
+    wallet = own / identity.hex() if own is not None and report.wallet else None
+    if wallets is not None:
+        wallet = _remove_files(database, wallets, identity, report.file_mark) or wallet
+    erasure.forget_report(database, identity)
+    return IdentityErasureResult(report.person, report.imports, wallet)
+
+
+def _remove_files(database: Database, folder: Path, identity: bytes, file_mark: bytes) -> Path | None:
+    removed = None
     try:
-        path.unlink()
-        descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
-    except FileNotFoundError:
-        return None
+        for name in filter(None, map(wallet_folder.WALLET_NAME.fullmatch, names_in(folder))):
+            is_marked = name["key"] and erasure.wallet_file_mark(database, identity, name["key"]) == file_mark
+            if is_marked or name["account"] == identity.hex():
+                removed = folder / name.string
+                removed.unlink(missing_ok=True)
+                sync_folder(folder)
     except OSError as error:
-        raise Refused("wallet.unwritable", f"{path}: {error.strerror}") from None
-    return path
+        raise Refused("wallet.unwritable", f"{removed or folder}: {error.strerror}") from None
+    return removed

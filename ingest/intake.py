@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import copy
 import secrets
 import string
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -31,9 +30,11 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
+from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
 from consilium.ingest.classification.table import Table
 from consilium.ingest.intake_classifier import ImportClassifier
+from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.deduplication import RecordDeduplicator
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import Document, OperatorChoice, PatientMatcher
@@ -43,10 +44,6 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.runtime import files
 
-PASSPHRASE_FILE: Final = "passphrase"
-PASSPHRASE_BYTES: Final = 32
-KEY_DIGITS: Final = 16
-"""How many digits of the patient key appear in a wallet's file name."""
 OPENED_MAX: Final = 1_000
 """The maximum number of decrypted wallets cached during an import."""
 
@@ -80,7 +77,7 @@ class FileImportResult:
         found_by: The national identifier schemes under which the patient was registered.
         known: The number of records skipped as duplicates.
         corrected: The number of records that replaced an earlier version.
-        wallet: The wallet file that the institution holds for the patient.
+        wallet: The path under which commands find the wallet that the institution holds for the patient.
         same: The existing record for each entry with an id that was a duplicate or an outdated version.
     """
 
@@ -132,7 +129,7 @@ class _OpenWallets:
 
 
 class FolderAccounts:
-    """A folder with one wallet per patient, all under one passphrase.
+    """A user's own folder with one wallet file per patient, all under one passphrase.
 
     A file name is the account id followed by digits of the patient key. Release 499cb9f used the whole key instead.
     Protect the folder like the charts: anyone with both can match file names to medical record numbers.
@@ -142,7 +139,6 @@ class FolderAccounts:
         self._folder = folder
         self._passphrase = passphrase
         self._cost = cost
-        self._only: Path | None = None
         self._opened = _OpenWallets(passphrase)
 
     @classmethod
@@ -172,7 +168,7 @@ class FolderAccounts:
             if path.exists():
                 return self._opened.at(path)
             wallet = Wallet.create("patient", identity.PATIENT)
-            path = self._folder / f"{wallet.identity.hex()}-{key[:KEY_DIGITS]}.wallet"
+            path = self._folder / wallet_name(wallet.identity, key)
             wallets.save(wallet, path, self._passphrase, self._cost)
             return wallet
 
@@ -186,13 +182,7 @@ class FolderAccounts:
 
     def path(self, key: PatientKey) -> Path:
         """Return the path of the patient's wallet."""
-        return self._only or wallet_path(self._folder, key)
-
-    def at(self, path: Path) -> FolderAccounts:
-        """Return a view of the folder that uses this wallet file for every patient key."""
-        found = copy.copy(self)
-        found._only = path
-        return found
+        return wallet_path(self._folder, key)
 
 
 def _is_random(passphrase: str) -> bool:
@@ -371,6 +361,8 @@ class Intake:
         """
         owner = await asyncio.to_thread(self._whose.owner, file)
         key = owner.known.person
+        if not owner.known.identity:
+            await asyncio.to_thread(self._journal.require_enrolment_open)
         if isinstance(self._accounts, ExternalAccount):
             patient, wallet = self._accounts.identity, None
             if (await self._session.identity_of(patient)).kind != identity.PATIENT:
@@ -432,7 +424,9 @@ class Intake:
                 "the network runs protocol version 4 and this patient is imported again",
             )
         unserved = () if wallet is None else await enrolment.unserved(self._session, imported, self._others)
-        kept = self._accounts.path(key) if isinstance(self._accounts, FolderAccounts) else None
+        kept = (
+            self._accounts.path(key) if isinstance(self._accounts, FolderAccounts | ManagedAccounts) else None
+        )
         return FileImportResult(
             file.path,
             imported,
@@ -499,7 +493,7 @@ class Intake:
             others=others,
         )
         # The institution holds the only wallet, so it must manage consent.
-        if isinstance(self._accounts, FolderAccounts):
+        if isinstance(self._accounts, FolderAccounts | ManagedAccounts):
             await representation.entrust(own, self._session.identity)
         return patient
 

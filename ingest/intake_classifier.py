@@ -17,7 +17,7 @@ from consilium.ingest.validation.bundle import Bundle
 
 
 class ImportClassifier:
-    """Classifies the files of one import run. Raises Refused `records.journal_unusable`, and as `RpcClient.events`."""
+    """Classifies the files of one import run. Raises Refused `database.*`, and as `RpcClient.events`."""
 
     def __init__(self, session: Session, journal: IntakeJournal, table: Table | None = None) -> None:
         self.table = table or network_table()

@@ -1238,13 +1238,13 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "`consilium patients links` lists the links of an account.",
         ),
         "receiving.full": _entry(
-            "The ingestion queue has reached its size limit, or the disk is full.",
+            "The ingestion queue has reached its size limit.",
             "The sender should retry later. Free disk space, or raise `[intake] waiting_bytes`. `consilium "
             "doctor` shows whether the network is committing blocks.",
         ),
         "receiving.unusable": _entry(
-            "The ingestion queue's database cannot be read or written.",
-            "Check `receiving.sqlite` in the node's folder: its permissions, and the disk.",
+            "The ingestion queue has lost a batch, or the queue of an earlier release cannot be decrypted.",
+            "Send the batch again. If `receiving.sqlite` is named, check that it belongs to this institution.",
         ),
         "records.already_open": _entry(
             "The patient already has compartments.",

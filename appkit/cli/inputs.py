@@ -16,6 +16,11 @@ from typing import Final
 import typer
 
 from consilium.appkit.cli import naming
+from consilium.appkit.cli.managed_wallets import (
+    find_managed_wallet,
+    managing_institution,
+    open_managed_wallets,
+)
 from consilium.appkit.cli.timestamps import when as when
 from consilium.client import wallet as wallets
 from consilium.client.wallet import Wallet
@@ -25,6 +30,7 @@ from consilium.client.wallet.did import (
 )
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import require_purpose
+from consilium.database.wallet_folder import ACCOUNT_PREFIX, PASSPHRASE_FILE, WALLET_NAME
 from consilium.formats import dates, typed_dates
 from consilium.ledger.crypto import DIGEST_BYTES
 from consilium.ledger.errors import Refused
@@ -33,11 +39,6 @@ from consilium.runtime import clock, files
 
 PASSPHRASE_VARIABLE: Final = "CONSILIUM_PASSPHRASE"
 
-KEPT_PASSPHRASE_FILE: Final = "passphrase"
-"""The passphrase file in the folder of wallets that an institution manages for its patients."""
-
-_ACCOUNT: Final = re.compile(r"[0-9a-f]{4,32}")
-_KEPT: Final = re.compile(r"(?:[0-9a-f]{32}-[0-9a-f]{16}|[0-9a-f]{64})\.wallet")
 _HEX: Final = re.compile(r"[0-9a-f]*")
 _DURATION: Final = re.compile(
     r"\s*([1-9][0-9]{0,5})\s*(?:([smhdwy])|(sec|min|hr|hour|day|week|wk|year|yr)(?:ond|ute)?s?)\s*", re.ASCII
@@ -258,17 +259,33 @@ def open_wallet(path: Path, passphrase_file: Path | None) -> Wallet:
     """Open a wallet file.
 
     For a wallet that an institution manages, `path` may be the folder and an account id prefix, as in
-    `patients/5b0c`. The passphrase is then read from that folder.
+    `patients/5b0c`. The passphrase is then read from that folder. If the folder is a node's `[intake]
+    patients_folder`, the wallet comes from the institution's database.
 
     Raises:
-        Refused: `wallet.*`, `cli.no_passphrase`, `cli.ambiguous` or `config.*`.
+        Refused: `wallet.*`, `cli.no_passphrase`, `cli.ambiguous`, `config.*` or `database.*`.
     """
+    return open_wallet_to_change(path, passphrase_file)[0]
+
+
+def open_wallet_to_change(
+    path: Path, passphrase_file: Path | None
+) -> tuple[Wallet, Callable[[Wallet, Wallet], object]]:
+    """Open a wallet as `open_wallet` does. Also return a function that saves the changes from one state to another."""
+    if (config := managing_institution(path)) is not None:
+        secret = cache(lambda: passphrase(passphrase_file, str(path)))
+        store = open_managed_wallets(config, passphrase)
+        stored = find_managed_wallet(store, path)
+        return store.open(stored, secret), lambda before, after: store.save_change(
+            stored.identity, before, after, secret
+        )
     found = find_wallet(path)
     if not found.is_file():
         raise Refused("wallet.missing", f"{path}: there is no such file")
-    beside = found.parent / KEPT_PASSPHRASE_FILE
-    is_kept = _KEPT.fullmatch(found.name) is not None and beside.exists()
-    return wallets.load(found, passphrase(beside if is_kept else passphrase_file, str(found)))
+    beside = found.parent / PASSPHRASE_FILE
+    is_kept = WALLET_NAME.fullmatch(found.name) is not None and beside.exists()
+    text = passphrase(beside if is_kept else passphrase_file, str(found))
+    return wallets.load(found, text), lambda before, after: wallets.save_change(before, after, found, text)
 
 
 def find_wallet(path: Path) -> Path:
@@ -277,7 +294,7 @@ def find_wallet(path: Path) -> Path:
     Raises:
         Refused: `cli.ambiguous` if several wallets match.
     """
-    if path.exists() or not _ACCOUNT.fullmatch(path.name):
+    if path.exists() or not ACCOUNT_PREFIX.fullmatch(path.name):
         return path
     found = sorted(path.parent.glob(f"{path.name}*-*.wallet"))
     if len(found) > 1:

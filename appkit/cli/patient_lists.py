@@ -5,8 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from consilium.appkit.cli.inputs import passphrase
+from consilium.appkit.cli.managed_wallets import open_managed_wallets
 from consilium.client.user_files import read_given
 from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.database.wallet_folder import institution_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.encodings import as_utf8
 
@@ -14,11 +17,13 @@ LIST_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 def patients_in(path: Path) -> list[bytes]:
-    """Return the distinct patient ids in a file (one per line), or in the file names of a wallet folder.
+    """Return the distinct patient ids in a file (one per line), or in a folder of managed wallets.
 
     Raises:
-        Refused: `cli.*` if the file is unreadable or contains an invalid id.
+        Refused: `cli.*` if the file is unreadable or contains an invalid id, or `database.*`.
     """
+    if not path.is_file() and (config := institution_of(path)) is not None:
+        return sorted(open_managed_wallets(config, passphrase).accounts())
     if path.is_dir():
         names = sorted({one.name[: 2 * ID_BYTES] for one in path.iterdir()})
     else:

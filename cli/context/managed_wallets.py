@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 
 from consilium.appkit.cli.inputs import find_wallet, open_wallet
-from consilium.cli.context.nodes import node_config
+from consilium.appkit.cli.managed_wallets import managing_institution
+from consilium.cli.context.nodes import node_config, wallet_of
 from consilium.client.wallet import Wallet
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ledger.errors import Refused
 
 
@@ -19,12 +19,16 @@ def open_managed_wallet(node: str, path: Path, passphrase_file: Path | None) -> 
     errors as `open_wallet`.
     """
     is_account = re.fullmatch(r"[0-9a-f]{32}", path.name) is not None
-    if find_wallet(path).exists() or not is_account or "://" in node:
+    if not is_account or "://" in node or managing_institution(path) or find_wallet(path).exists():
         return open_wallet(path, passphrase_file)
     # The FHIR models take a second to import, so import them only when they are needed.
+    from consilium.database import open_database
     from consilium.ingest.intake import wallet_path
+    from consilium.ingest.matching.journal import IntakeJournal
 
-    person = IntakeJournal(node_config(Path(node)).folder / JOURNAL_FILE).person(bytes.fromhex(path.name))
+    config = node_config(Path(node))
+    with open_database(config, wallet_of(config)) as database:
+        person = IntakeJournal(database).person(bytes.fromhex(path.name))
     file = None if person is None else wallet_path(path.parent, person)
     if file is None or not file.exists():
         raise Refused("wallet.missing", f"{path.parent} has no wallet for account {path.name}")

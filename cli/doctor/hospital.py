@@ -9,7 +9,9 @@ from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration
-from consilium.gateway.connector.status import statuses
+from consilium.config.institution_wallet import open_wallet
+from consilium.database.layout import was_created
+from consilium.ledger.errors import Refused
 
 
 @check(after=(configuration,))
@@ -18,7 +20,16 @@ def followed(node: Examined) -> Iterator[Finding]:
     url = node.config.follow.url.rstrip("/")
     if not url:
         return
-    status = next((one for one in statuses(node.config.data_dir) if one.get("url") == url), None)
+    status = None
+    if was_created(node.config):
+        from consilium.database import open_database
+        from consilium.gateway.connector.status import statuses
+
+        try:
+            with open_database(node.config, open_wallet(node.config)) as database:
+                status = next((one for one in statuses(database) if one.get("url") == url), None)
+        except Refused:
+            return  # The check of the database reports its faults, and `doctor` never prompts for a passphrase.
     if status is None or not status["runs"]:
         begin = shell_command(["consilium", "gateway", "follow", "--node", node.folder])
         yield Finding("following.stopped", f"no FHIR connector is running for {url}", begin)

@@ -160,9 +160,12 @@ def _generate_key(path: Path) -> Answer:
 
 def _status(config: Config) -> Answer:
     """Return the connector's status for every server that this node has imported from."""
+    from consilium.cli.context.nodes import wallet_of
+    from consilium.database import open_database
     from consilium.gateway.connector.status import statuses
 
-    found = statuses(config.data_dir)
+    with open_database(config, wallet_of(config)) as database:
+        found = statuses(database)
     rows = [(name, value) for one in found for name, value in _lines(one)]
     return Answer(found, table(f"FHIR connectors: {len(found)}", ("what", ""), rows))
 

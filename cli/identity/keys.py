@@ -17,9 +17,15 @@ from consilium.appkit.cli.inputs import (
     identifier,
     identity_id,
     open_wallet,
+    open_wallet_to_change,
     passphrase,
     secret_words,
     wall_ms,
+)
+from consilium.appkit.cli.managed_wallets import (
+    find_managed_wallet,
+    managing_institution,
+    open_managed_wallets,
 )
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example, sheet, table
@@ -365,8 +371,7 @@ def renew(
     """
     chosen, which = target(node), identifier("a compartment's id")(compartment)
     targets = custodian_targets(custodian)
-    secret = passphrase(passphrase_file, str(wallet_file))
-    patient = wallets.load(wallet_file, secret)
+    patient, save_change = open_wallet_to_change(wallet_file, passphrase_file)
 
     async def run() -> dict[str, Any]:
         async with (
@@ -379,7 +384,7 @@ def renew(
 
             def save(made: Wallet) -> None:
                 nonlocal saved
-                wallets.save_change(saved, made, wallet_file, secret)
+                save_change(saved, made)
                 saved = made
 
             try:
@@ -461,7 +466,11 @@ def change_passphrase(
             "a passphrase in a node's passphrase file must be printable ASCII without leading or trailing "
             "spaces",
         )
-    wallets.change_passphrase(path, old, new)
+    if (manager := managing_institution(path)) is not None:
+        store = open_managed_wallets(manager, passphrase)
+        store.change_passphrase(find_managed_wallet(store, path).identity, lambda: old, new)
+    else:
+        wallets.change_passphrase(path, old, new)
     if config is not None and file:
         write_atomically(config.folder / file, f"{new}\n".encode(), SECRET_MODE)
     value = {"file": str(path), "passphrase_file": str(config.folder / file) if config and file else None}

@@ -36,7 +36,7 @@ from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import read_edited
 
 COPIES: Final = (
-    "You must destroy other copies yourself: backups of intake.sqlite and of the wallets, disk snapshots, "
+    "You must destroy other copies yourself: copies of wallet files and of the database, disk snapshots, "
     "and data in the institution's own systems."
 )
 
@@ -250,7 +250,8 @@ def unlink(
 ) -> None:
     """Destroy this institution's link between an erased patient's pseudonym and their identity.
 
-    This deletes the journal entries and the managed wallet, and stops automatic imports for that patient. It is
+    This erases the patient from the institution's database, as a running node does by itself, and deletes their
+    wallet file in --patients. Automatic imports for that patient stop. The command is
     allowed only after the whole patient was erased and this institution has no hold, because the chart cannot be
     found afterwards. It is safe to repeat. Exit status 1 means that the link is still needed.
     """
@@ -266,10 +267,13 @@ def unlink(
             await erasing.require_unneeded(Session(rpc, genesis, wallet), patient)
 
     asyncio.run(ask())
-    # This module imports the FHIR models, which takes a second.
-    from consilium.gateway.app.identity_erasure import unlink as destroy
+    # These modules are slow to import.
+    from consilium.appkit import plugins
+    from consilium.database import open_database
+    from consilium.ingest.identity_erasure import destroy_mapping
 
-    done = destroy(chosen.config, wallet, patient, patients)
+    with open_database(chosen.config, wallet) as database:
+        done = destroy_mapping(database, plugins.schemas(), patient, patients)
     value = {
         "patient": patient.hex(),
         "person": done.person,

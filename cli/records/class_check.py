@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, Final
 
 from rich.console import Console
@@ -14,32 +13,36 @@ from consilium.appkit.cli.output import Report, table
 from consilium.appkit.cli.runner import complete
 from consilium.cli.context.nodes import Target
 from consilium.client.session import Session
+from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import NAMES
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.classification.survey import Survey
 from consilium.ingest.intake import ValidatedFile
 from consilium.ingest.intake_classifier import ImportClassifier
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
 
 ROWS_MAX: Final = 20
 """The most unknown codes and systems that a table shows, most frequent first. JSON output has all of them."""
 
 
-def answer(report: Report, node: Target, files: Sequence[ValidatedFile]) -> None:
+def answer(
+    report: Report, node: Target, institution: Wallet, journal: IntakeJournal, files: Sequence[ValidatedFile]
+) -> None:
     """Classify validated files as an import would, and print the result. Nothing is encrypted or submitted."""
-    survey = complete(survey_of(report, node, files))
+    survey = complete(survey_of(report, node, institution, journal, files))
     report.result(value_of(survey, len(files)), lambda console: show(survey, console))
 
 
-async def survey_of(report: Report, node: Target, files: Sequence[ValidatedFile]) -> Survey:
+async def survey_of(
+    report: Report, node: Target, institution: Wallet, journal: IntakeJournal, files: Sequence[ValidatedFile]
+) -> Survey:
     """Classify the records of all files and return the statistics."""
     config = node.config
-    journal = IntakeJournal((config.folder if config is not None else Path()) / JOURNAL_FILE)
     systems = () if config is None else config.intake.record_number_systems
     survey = Survey()
     async with node.connect() as (rpc, genesis):
-        classing = ImportClassifier(Session(rpc, genesis, node.institution()), journal, table_of(config))
+        classing = ImportClassifier(Session(rpc, genesis, institution), journal, table_of(config))
         with report.progress("classifying") as bar:
             for count, file in enumerate(files, 1):
                 patient = await asyncio.to_thread(_patient, file, journal, systems)

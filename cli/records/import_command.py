@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from functools import partial as partial_
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
@@ -53,7 +54,9 @@ def import_(
     patients: Annotated[
         Path | None,
         option(
-            "--patients DIR", "A folder with one managed wallet per patient. Missing wallets are created."
+            "--patients DIR",
+            "The folder of managed wallets. Missing wallets are created. The node's own folder `patients` stands "
+            "for the wallets in its database.",
         ),
     ] = None,
     patient: Annotated[
@@ -144,16 +147,18 @@ def import_(
     chosen = target(node)
     targets = custodian_targets(custodian)
     is_named = named is not None or patient_wallet is not None
-    with import_report.read(report, files, same) as delivery:
+    with import_report.read(report, files, same) as delivery, ExitStack() as stack:
         parts = import_report.accepted(
             report, delivery, files, partial=partial, is_named=is_named, is_check=check
         )
         if about_one and len({id(part.chart) for part in parts}) > 1:
             raise _for_one()
+        institution = chosen.institution()
+        journal = stack.enter_context(import_run.open_journal(chosen, institution))
         if check:
             from consilium.cli.records import class_check
 
-            class_check.answer(report, chosen, parts)
+            class_check.answer(report, chosen, institution, journal, parts)
             return
         accounts: intake.Accounts | intake.ExternalAccount
         if patient_wallet is not None:
@@ -162,13 +167,17 @@ def import_(
         elif patients is None and named is not None:
             accounts = intake.ExternalAccount(named)
         else:
-            accounts = intake.FolderAccounts.open(patients or Path(), optional_passphrase(passphrase_file))
+            accounts = import_run.accounts_in(
+                patients or Path(), journal, optional_passphrase(passphrase_file)
+            )
         word = OperatorChoice(named, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip())
         recorder = None if wallet_file is None else anybody(chosen, wallet_file, speaks_for, passphrase_file)
         taken = complete(
             import_run.import_files(
                 report,
                 chosen,
+                institution,
+                journal,
                 accounts,
                 parts,
                 targets,
@@ -180,7 +189,7 @@ def import_(
             )
         )
         value = import_report.import_results(delivery, [import_run.imported_file_value(one) for one in taken])
-        said = merge_assertions.report_assertions(report, chosen, node, patients, delivery)
+        said = merge_assertions.report_assertions(report, chosen, journal, node, patients, delivery)
         value = [{**one, "claims": said.pop(one["file"], [])} for one in value]
         report.result(value, lambda console: import_run.show_imported_files(taken, console))
 

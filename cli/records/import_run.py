@@ -5,7 +5,8 @@ No other command loads this module, because it is slow to import.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -13,7 +14,9 @@ from typing import Any, Final
 
 from rich.console import Console
 
+from consilium.appkit.cli import inputs
 from consilium.appkit.cli.inputs import wall_ms
+from consilium.appkit.cli.managed_wallets import open_managed_wallets
 from consilium.appkit.cli.output import Report, table
 from consilium.appkit.cli.signing import Signer
 from consilium.cli.context.custodians import custodians
@@ -24,9 +27,12 @@ from consilium.client.operations.records.records import author_of
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.database import open_database, wallet_folder
+from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.classification.institution_table import table_of
-from consilium.ingest.intake import Accounts, ExternalAccount, FileImportResult, Intake
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.intake import Accounts, ExternalAccount, FileImportResult, FolderAccounts, Intake
+from consilium.ingest.managed_accounts import ManagedAccounts
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.readers.input_files import Part
 from consilium.ledger.errors import Refused
@@ -37,9 +43,30 @@ UNCLEAR_MAX: Final = 20
 _BEFORE: Final = "records.imported_before"
 
 
+@contextmanager
+def open_journal(node: Target, institution: Wallet) -> Iterator[IntakeJournal]:
+    """Yield the import journal in the database of a node that is given by its folder."""
+    if node.config is None:
+        raise Refused("cli.bad_value", f"{node.url}: give the node's folder instead")
+    with open_database(node.config, institution) as database:
+        yield IntakeJournal(database)
+
+
+def accounts_in(folder: Path, journal: IntakeJournal, passphrase: str | None) -> Accounts:
+    """Return the wallets that `--patients` names: those in the institution's database, or a user's own files."""
+    database = journal.database
+    if database.config is not None and wallet_folder.is_folder_of(database.config, folder):
+        return ManagedAccounts.open(ManagedWallets(database), folder, passphrase)
+    if (other := wallet_folder.institution_of(folder)) is not None:
+        return ManagedAccounts.open(open_managed_wallets(other, inputs.passphrase), folder, passphrase)
+    return FolderAccounts.open(folder, passphrase)
+
+
 async def import_files(
     report: Report,
     node: Target,
+    institution: Wallet,
+    journal: IntakeJournal,
     accounts: Accounts | ExternalAccount,
     checked: Sequence[Part],
     targets: Sequence[Target],
@@ -58,8 +85,6 @@ async def import_files(
     Raises:
         Refused: With the name of the failed file and the number of files imported before it.
     """
-    institution = node.institution()
-    folder = node.config.folder if node.config is not None else Path()
     taken: list[FileImportResult] = []
     async with node.connect() as (rpc, genesis), custodians(rpc, targets) as known:
         others = [one for one in known if one.institution != institution.identity]
@@ -68,7 +93,7 @@ async def import_files(
             genesis,
             institution,
             accounts,
-            IntakeJournal(folder / JOURNAL_FILE),
+            journal,
             others={one.institution: one.rpc for one in others},
             vaults=[one.rpc for one in others if one.takes_envelopes],
             systems=() if node.config is None else node.config.intake.record_number_systems,

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from consilium.appkit.cli.output import Report
 from consilium.cli.context.nodes import Target
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import SAID, accounts, command, describe_action
 from consilium.ingest.readers.input_files import InputFiles
 
@@ -19,14 +19,18 @@ SHOWN_MAX: Final = 20
 
 
 def report_assertions(
-    report: Report, node: Target, named: str, patients: Path | None, delivery: InputFiles
+    report: Report,
+    node: Target,
+    journal: IntakeJournal,
+    named: str,
+    patients: Path | None,
+    delivery: InputFiles,
 ) -> dict[str, list[Any]]:
     """Report each assertion with its accounts and suggested command, and return them as JSON by file.
 
     `named` is the `--node` value as typed, and `patients` is the folder of managed wallets.
     """
     found: dict[str, list[Any]] = {}
-    journal = IntakeJournal((node.config.folder if node.config is not None else Path()) / JOURNAL_FILE)
     systems = () if node.config is None else node.config.intake.record_number_systems
     shown = 0
     for outcome in delivery.outcomes:

@@ -320,6 +320,16 @@ class Wallet:
             raise Refused("wallet.changed", "its signing key is being replaced by another command")
         return changed_wallet.with_signing(after.replacing)
 
+    def encoded(self) -> bytes:
+        """Return the wallet's secrets **unencrypted**, for a store that encrypts them itself."""
+        return (MAGIC_4 if isinstance(self._contents, _Contents4) else MAGIC) + codec.encode(self._contents)
+
+    @classmethod
+    def decoded(cls, raw: bytes) -> Wallet:
+        """Return the wallet that `encoded` wrote. Raises Refused `codec.*`."""
+        kind = _Contents4 if raw.startswith(MAGIC_4) else _Contents
+        return cls(codec.decode(raw[len(MAGIC) :], kind, WALLET_BYTES_MAX))
+
     def sealed(self, passphrase: str, cost: Cost = STANDARD) -> bytes:
         """Encrypt the wallet and return its file's bytes. Raises Refused `wallet.weak_passphrase`.
 

@@ -17,7 +17,7 @@ from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_ta
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import open_connector
 from consilium.gateway.smart.clients import is_safe
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.crypto import Tag
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
@@ -76,11 +76,11 @@ async def _follow(
             open_connector(
                 source,
                 at_node.road,
-                config.data_dir,
+                at_node.database,
                 _SECRET.digest(beside.institution.root),
                 OptOutCheck(
                     at_node.institution,
-                    IntakeJournal(config.folder / JOURNAL_FILE),
+                    IntakeJournal(at_node.database),
                     config.intake.record_number_systems,
                 ),
                 tls=tls,
@@ -123,7 +123,7 @@ class OptOutCheck:
         self._systems = systems
 
     async def __call__(self, patient: Mapping[str, Any]) -> bool:
-        """Return whether the patient has opted out. Raises Refused `rpc.*`, `records.journal_unusable`."""
+        """Return whether the patient has opted out. Raises Refused `rpc.*`, `database.*`."""
         for identity in await asyncio.to_thread(self._accounts, patient):
             if (await preferences_of(self._session, identity)).opt_out:
                 return True

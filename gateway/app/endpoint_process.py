@@ -38,7 +38,7 @@ from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.rest.authentication import TokenResolver
 from consilium.gateway.smart.wiring import open_smart_server
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.locks import folder_lock
@@ -132,7 +132,9 @@ async def _run(
         for task in own:
             stack.push_async_callback(end_task, task)
         if section.mllp_port:
-            await stack.enter_async_context(running_mllp_listener(config, institution, road))
+            await stack.enter_async_context(
+                running_mllp_listener(config, at_node.database, institution, road)
+            )
         held = stack.enter_context(Reservation(0 if section.port else 1))
         port = section.port or held.ports[0]
         held.yield_to_nodes()
@@ -143,7 +145,7 @@ async def _run(
         hospital = Hospital(
             folder=folder,
             names=beside.names,
-            known=IntakeJournal(config.folder / JOURNAL_FILE),
+            known=IntakeJournal(at_node.database),
             systems=config.intake.record_number_systems,
             members=lambda: _members(institution, asked),
         )

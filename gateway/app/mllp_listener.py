@@ -11,13 +11,13 @@ import structlog
 
 from consilium.client.session import Session
 from consilium.config.loader import Config
-from consilium.gateway.core.settings import FOLDER
+from consilium.database import Database
 from consilium.gateway.mllp.handler import MessageHandler
 from consilium.gateway.mllp.listener import Listener
-from consilium.gateway.mllp.message_store import STANDING_FILE, ActiveRecordStore
+from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.gateway.mllp.settings import networks
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.merge_assertions import SAID, accounts, command, describe_action
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.ingest.readers.reader import MergeAssertion
@@ -28,25 +28,23 @@ _log = structlog.get_logger("gateway")
 
 @asynccontextmanager
 async def running_mllp_listener(
-    config: Config, institution: Session, road: IngestionQueue
+    config: Config, database: Database, institution: Session, road: IngestionQueue
 ) -> AsyncIterator[Listener]:
     """Run the MLLP listener for the duration of the context.
 
     Raises:
-        Refused: `config.invalid_value` or `mllp.unusable`.
+        Refused: `config.invalid_value` or `database.*`.
         OSError: If the port is in use.
     """
     section = config.gateway
     certificate = _certificate(config)
-    folder = config.data_dir / FOLDER
-    folder.mkdir(mode=0o700, exist_ok=True)
-    standing = ActiveRecordStore(folder / STANDING_FILE)
+    standing = await asyncio.to_thread(ActiveRecordStore, database)
     taking = MessageHandler(
         road,
         RecordIds(institution.wallet.root),
         standing,
         lambda: institution.clock_ms,
-        lambda claim: _log_merge_assertion(config, claim),
+        lambda claim: _log_merge_assertion(config, IntakeJournal(database), claim),
     )
 
     def tls() -> ssl.SSLContext | None:
@@ -65,7 +63,6 @@ async def running_mllp_listener(
         if watching is not None:
             watching.cancel()
             await asyncio.gather(watching, return_exceptions=True)
-        standing.close()
 
 
 def _certificate(config: Config) -> Certificate | None:
@@ -79,9 +76,8 @@ def _certificate(config: Config) -> Certificate | None:
     )
 
 
-def _log_merge_assertion(config: Config, claim: MergeAssertion) -> None:
+def _log_merge_assertion(config: Config, journal: IntakeJournal, claim: MergeAssertion) -> None:
     """Log a merge or link assertion, with the command that the operator can run after verifying it."""
-    journal = IntakeJournal(config.folder / JOURNAL_FILE)
     sides = [
         accounts(journal, numbers, config.intake.record_number_systems)
         for numbers in (claim.patient, claim.other)

@@ -81,7 +81,7 @@ async def connect_sidecar(beside: SidecarConfig) -> AsyncIterator[SidecarConnect
         clock_ms = named_clock(beside.genesis.chain_id) or wall_ms
         institution = Session(rpc, beside.genesis, beside.institution, clock_ms=clock_ms)
         named = [rpc, *others] if beside.custodians else []
-        road = await stack.enter_async_context(receiving.open_pipeline(beside.config, institution, named))
+        road = await receiving.open_pipeline(beside.config, database, institution, named)
         recording = await stack.enter_async_context(background_recording(road))
         wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet)

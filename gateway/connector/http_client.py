@@ -6,6 +6,7 @@ need an operator are raised immediately.
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -124,9 +125,9 @@ class SourceClient:
                     raise Refused("following.bad_answer", refusal.detail) from None
                 if isinstance(refusal, ServerBusy):
                     attempt.delay_s = max(refusal.after_s, attempt.delay_s)
-                self.waits(refusal, attempt.delay_s)
+                await asyncio.to_thread(self.waits, refusal, attempt.delay_s)
         if attempt.number > 1:
-            self.waits(None, 0.0)
+            await asyncio.to_thread(self.waits, None, 0.0)
         async with answer:
             with _mapped_errors():
                 yield answer

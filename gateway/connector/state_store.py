@@ -1,43 +1,29 @@
-"""The connector's sync state: one SQLite database per source server.
+"""The connector's sync state for one source server.
 
 It holds resource references, their patients and keyed hashes of their versions, but no content. A version counts as
 submitted only after the queue has stored it. Its reference is written beforehand, so that a deletion is still
-detected if the process crashes in between.
+detected if the process crashes in between. Pages of resources are in the order of their references' keyed hashes.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
-import sqlite3
-import threading
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from consilium.ledger.errors import Refused
+import sqlalchemy as sa
 
-FOLDER: Final = "following"
-"""The folder inside the node's `data` folder that has a subfolder for each server."""
-KNOWN_FILE: Final = "known.sqlite"
-KNOWN_MODE: Final = 0o600
-LOCK_TIMEOUT_S: Final = 10.0
-ASKED_AT_ONCE: Final = 500
+from consilium.database import Database
+from consilium.gateway.connector.tables import BATCHES, PRESENT, RESOURCES, SCHEMA, SOURCES, VALUES
 
-_TABLES: Final = """
-CREATE TABLE IF NOT EXISTS thing (
-    name TEXT PRIMARY KEY, patient TEXT NOT NULL, mark BLOB NOT NULL, fate INTEGER NOT NULL, times INTEGER NOT NULL
-) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS said (what TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS handed (delivery BLOB PRIMARY KEY, names TEXT NOT NULL) WITHOUT ROWID;
-DROP INDEX IF EXISTS thing_unsettled;
-CREATE INDEX IF NOT EXISTS thing_again ON thing (name) WHERE fate IN (1, 2, 4);
-CREATE INDEX IF NOT EXISTS thing_patient ON thing (patient);
-CREATE TEMP TABLE met (name TEXT PRIMARY KEY) WITHOUT ROWID;
-"""
-_STANDS: Final = "name > ? AND name < ? AND fate <> 3 AND (times > 0 OR fate = 4)"
-_UNMET: Final = "name NOT IN (SELECT name FROM met)"
+NAME_DIGITS: Final = 16
+ROWS_PER_STATEMENT: Final = 500
+
+_IS_ABSENT: Final = ~sa.exists().where(
+    PRESENT.c.source == RESOURCES.c.source, PRESENT.c.name == RESOURCES.c.name
+)
 
 
 class SyncStatus(IntEnum):
@@ -70,153 +56,177 @@ class ResourceState(NamedTuple):
         return self.fate is SyncStatus.LEAVING or (self.times > 0 and self.fate is not SyncStatus.GONE)
 
 
+def source_name(base: str) -> str:
+    """Return the name of the server at a base URL."""
+    return hashlib.sha256(base.encode()).hexdigest()[:NAME_DIGITS]
+
+
+def source_id(database: Database, name: str) -> bytes:
+    """Return the keyed hash of a server's name."""
+    return database.lookup("connector.source", name)
+
+
+def stored_sources(database: Database) -> list[bytes]:
+    """Return the ids of the servers that have sync state."""
+    database.prepare(SCHEMA)
+    with database.read() as transaction:
+        return sorted(transaction.execute(SOURCES.select()).scalars())
+
+
 class SyncStateStore:
-    """The sync state database. Methods are thread-safe, block, and raise Refused `following.unusable`."""
+    """The sync state of the server with the id `source`. Methods are thread-safe, block, and raise `database.*`."""
 
-    def __init__(self, folder: Path) -> None:
-        self._path = folder / KNOWN_FILE
-        self._lock = threading.Lock()
-        with self._mapped_errors():
-            self._path.touch(KNOWN_MODE)
-            self._table = sqlite3.connect(
-                self._path, timeout=LOCK_TIMEOUT_S, check_same_thread=False, isolation_level=None
-            )
-            # A power failure can lose only the latest writes, and their resources are then fetched again.
-            for said in ("journal_mode = WAL", "synchronous = NORMAL"):
-                self._table.execute(f"PRAGMA {said}")
-            self._table.executescript(_TABLES)
+    def __init__(self, database: Database, source: bytes) -> None:
+        self._database = database
+        self._source = source
 
-    def close(self) -> None:
-        """Close the database."""
-        with self._lock:
-            self._table.close()
+    @classmethod
+    def open(cls, database: Database, base: str) -> SyncStateStore:
+        """Prepare the store, and return the state of the server at a base URL."""
+        database.prepare(SCHEMA)
+        store = cls(database, source_id(database, source_name(base)))
+        store.register()
+        return store
+
+    @property
+    def lock_name(self) -> str:
+        """The name of the database lock that the server's running connector holds."""
+        return f"connector-{self._source.hex()}"
+
+    def register(self) -> None:
+        """Add the server to those that `stored_sources` returns."""
+        with self._database.write() as transaction:
+            transaction.insert_new(SOURCES, {"source": self._source})
 
     def find(self, names: Iterable[str]) -> dict[str, ResourceState]:
         """Return the stored state of the given references, omitting unknown ones."""
-        asked, found = list(names), {}
-        with self._open() as table:
-            for start in range(0, len(asked), ASKED_AT_ONCE):
-                some = asked[start : start + ASKED_AT_ONCE]
-                marks = ",".join("?" * len(some))
-                for row in table.execute(f"SELECT * FROM thing WHERE name IN ({marks})", some):
-                    found[row[0]] = _thing(row)
-        return found
+        wanted, found = [self._hash("name", one) for one in names], []
+        for start in range(0, len(wanted), ROWS_PER_STATEMENT):
+            some = RESOURCES.c.name.in_(wanted[start : start + ROWS_PER_STATEMENT])
+            found += self._page("", ROWS_PER_STATEMENT, RESOURCES.c.source == self._source, some)
+        return {one.name: one for one in sorted(found)}
 
     def note(self, things: Sequence[ResourceState], delivery: bytes = b"") -> None:
-        """Store resource states. If `delivery` is given, also track that batch as pending."""
-        with self._open() as table:
-            table.execute("BEGIN IMMEDIATE")
-            table.executemany("INSERT OR REPLACE INTO thing VALUES (?, ?, ?, ?, ?)", things)
+        """Durably store resource states. If `delivery` is given, also track that batch as pending."""
+        if not things and not delivery:
+            return
+        with self._database.write() as transaction:
+            rows = [
+                {
+                    "source": self._source,
+                    "name": self._hash("name", one.name),
+                    "kind": self._hash("kind", one.name.partition("/")[0]),
+                    "subject": self._hash("subject", one.patient),
+                    "status": int(one.fate),
+                    "is_unsettled": one.fate in (SyncStatus.HELD, SyncStatus.REFUSED, SyncStatus.LEAVING),
+                    "is_submitted": one.is_there,
+                    "state": transaction.pack(None, one),
+                }
+                for one in things
+            ]
+            transaction.upsert(RESOURCES, rows)
             if delivery:
-                names = json.dumps([one.name for one in things])
-                table.execute("INSERT OR REPLACE INTO handed VALUES (?, ?)", (delivery, names))
-            table.execute("COMMIT")
+                self.track(delivery, [one.name for one in things])
 
-    def note_durably(self, things: Sequence[ResourceState]) -> None:
-        """Store resource states with fsync, for data that would not be fetched again after a power failure."""
-        with self._open() as table:
-            table.execute("PRAGMA synchronous = FULL")
-        try:
-            self.note(things)
-        finally:
-            with self._open() as table:
-                table.execute("PRAGMA synchronous = NORMAL")
+    def track(self, delivery: bytes, names: Sequence[str]) -> None:
+        """Track a batch with these references as pending. Its key is a keyed hash already."""
+        with self._database.write() as transaction:
+            row = {"source": self._source, "key": delivery, "names": transaction.pack(None, names)}
+            transaction.upsert(BATCHES, row)
 
     def handed(self, after: bytes, most: int) -> list[tuple[bytes, list[str]]]:
         """Return up to `most` pending batches with keys after `after`, each with its references."""
-        asked = "SELECT delivery, names FROM handed WHERE delivery > ? ORDER BY delivery LIMIT ?"
-        with self._open() as table:
-            return [(delivery, json.loads(names)) for delivery, names in table.execute(asked, (after, most))]
+        query = BATCHES.select().where(BATCHES.c.source == self._source, BATCHES.c.key > after)
+        with self._database.read() as transaction:
+            rows = transaction.execute(query.order_by(BATCHES.c.key).limit(most)).all()
+            return [(row.key, transaction.unpack(row.names, list[str])) for row in rows]
 
-    def decided(self, deliveries: Iterable[bytes]) -> None:
+    def decided(self, deliveries: Sequence[bytes]) -> None:
         """Stop tracking batches that the ledger has recorded or rejected."""
-        with self._open() as table:
-            table.execute("BEGIN")
-            table.executemany("DELETE FROM handed WHERE delivery = ?", ((one,) for one in deliveries))
-            table.execute("COMMIT")
+        if deliveries:
+            one = BATCHES.delete().where(
+                BATCHES.c.source == self._source, BATCHES.c.key == sa.bindparam("of")
+            )
+            with self._database.write() as transaction:
+                transaction.execute(one, [{"of": key} for key in deliveries])
 
     def unsettled(self, after: str, most: int) -> list[ResourceState]:
-        """Return a page of held, rejected or possibly unsubmitted resources, ordered by reference."""
-        asked = "SELECT * FROM thing WHERE fate IN (1, 2, 4) AND name > ? ORDER BY name LIMIT ?"
-        with self._open() as table:
-            return [_thing(row) for row in table.execute(asked, (after, most))]
+        """Return the page of held, rejected or possibly unsubmitted resources that follows the reference `after`."""
+        return self._page(
+            after, most, RESOURCES.c.source == self._source, RESOURCES.c.is_unsettled == sa.true()
+        )
 
     def of(self, patient: str, after: str, most: int) -> list[ResourceState]:
-        """Return a page of a patient's resources, ordered by reference."""
-        asked = "SELECT * FROM thing WHERE patient = ? AND fate <> 3 AND name > ? ORDER BY name LIMIT ?"
-        with self._open() as table:
-            return [_thing(row) for row in table.execute(asked, (patient, after, most))]
+        """Return the page of a patient's resources that follows the reference `after`."""
+        is_theirs = RESOURCES.c.subject == self._hash("subject", patient)
+        return self._page(after, most, is_theirs, RESOURCES.c.status != int(SyncStatus.GONE))
 
     def counts(self) -> dict[SyncStatus, int]:
         """Return the number of resources with each status."""
-        with self._open() as table:
-            rows = table.execute("SELECT fate, count(*) FROM thing GROUP BY fate")
-            return {SyncStatus(fate): count for fate, count in rows}
+        status = RESOURCES.c.status
+        query = sa.select(status, sa.func.count().label("total")).where(RESOURCES.c.source == self._source)
+        with self._database.read() as transaction:
+            rows = transaction.execute(query.group_by(status).order_by(status)).all()
+        return {SyncStatus(row.status): row.total for row in rows}
 
     # --- reconciliation -----------------------------------------------------------------------------------------------
 
     def meet(self, names: Iterable[str]) -> None:
         """Mark references as present on the server."""
-        with self._open() as table:
-            table.execute("BEGIN")
-            table.executemany("INSERT OR IGNORE INTO met VALUES (?)", ((one,) for one in names))
-            table.execute("COMMIT")
+        with self._database.write() as transaction:
+            transaction.insert_new(
+                PRESENT, [{"source": self._source, "name": self._hash("name", one)} for one in names]
+            )
 
     def meet_anew(self) -> None:
-        """Clear the marks of the previous reconciliation."""
-        with self._open() as table:
-            table.execute("DELETE FROM met")
+        """Clear the marks of the previous reconciliation, in short transactions."""
+        is_own = PRESENT.c.source == self._source
+        some = sa.select(PRESENT.c.name).where(is_own).limit(10 * ROWS_PER_STATEMENT).correlate(None)
+        while True:
+            with self._database.write() as transaction:
+                if not transaction.execute(PRESENT.delete().where(is_own, PRESENT.c.name.in_(some))).rowcount:
+                    return
 
     def unmet(self, kind: str) -> tuple[int, int]:
         """Return how many submitted resources of a type are missing from the server, and the type's total."""
-        asked = f"SELECT count(*) FROM thing WHERE {_STANDS}"
-        with self._open() as table:
-            (missing,) = table.execute(f"{asked} AND {_UNMET}", _within(kind)).fetchone()
-            (there,) = table.execute(asked, _within(kind)).fetchone()
-        return missing, there
+        total = sa.select(sa.func.count()).select_from(RESOURCES).where(self._is_submitted(kind))
+        with self._database.read() as transaction:
+            return transaction.execute(total.where(_IS_ABSENT)).scalar_one(), transaction.execute(
+                total
+            ).scalar_one()
 
     def unmet_names(self, kind: str, after: str, most: int) -> list[str]:
         """Return a page of the submitted references that are missing from the server."""
-        _, end = _within(kind)
-        asked = f"SELECT name FROM thing WHERE {_STANDS} AND {_UNMET} ORDER BY name LIMIT ?"
-        with self._open() as table:
-            return [name for (name,) in table.execute(asked, (after or f"{kind}/", end, most))]
+        return [one.name for one in self._page(after, most, self._is_submitted(kind), _IS_ABSENT)]
 
     # --- key-value state ----------------------------------------------------------------------------------------------
 
     def said(self, what: str, default: Any = None) -> Any:
         """Return a stored value, such as a sync position or the URL of a running export."""
-        with self._open() as table:
-            row = table.execute("SELECT value FROM said WHERE what = ?", (what,)).fetchone()
-        return default if row is None else json.loads(row[0])
+        query = sa.select(VALUES.c.value).where(VALUES.c.name == self._hash("value", what))
+        with self._database.read() as transaction:
+            found = transaction.execute(query).scalar()
+            return default if found is None else json.loads(transaction.decrypt(found))
 
     def say(self, what: str, value: Any) -> None:
         """Store a JSON value under a key."""
-        with self._open() as table:
-            table.execute("INSERT OR REPLACE INTO said VALUES (?, ?)", (what, json.dumps(value)))
+        with self._database.write() as transaction:
+            encrypted = transaction.encrypt(None, json.dumps(value).encode())
+            transaction.upsert(
+                VALUES, {"name": self._hash("value", what), "source": self._source, "value": encrypted}
+            )
 
-    @contextmanager
-    def _open(self) -> Iterator[sqlite3.Connection]:
-        with self._lock, self._mapped_errors():
-            try:
-                yield self._table
-            finally:
-                if self._table.in_transaction:
-                    self._table.execute("ROLLBACK")
+    def _is_submitted(self, kind: str) -> sa.ColumnElement[bool]:
+        return (RESOURCES.c.kind == self._hash("kind", kind)) & RESOURCES.c.is_submitted
 
-    @contextmanager
-    def _mapped_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except (sqlite3.Error, OSError) as error:
-            raise Refused("following.unusable", f"{self._path}: {error}") from None
+    def _page(self, after: str, most: int, *conditions: sa.ColumnElement[bool]) -> list[ResourceState]:
+        query = sa.select(RESOURCES.c.state).where(*conditions).order_by(RESOURCES.c.name).limit(most)
+        if after:
+            query = query.where(RESOURCES.c.name > self._hash("name", after))
+        with self._database.read() as transaction:
+            return [
+                transaction.unpack(one, ResourceState) for one in transaction.execute(query).scalars().all()
+            ]
 
-
-def _within(kind: str) -> tuple[str, str]:
-    """Return the bounds of all references of a type. `0` is the character after `/`."""
-    return f"{kind}/", f"{kind}0"
-
-
-def _thing(row: Sequence[Any]) -> ResourceState:
-    name, patient, mark, fate, times = row
-    return ResourceState(name, patient, mark, SyncStatus(fate), times)
+    def _hash(self, purpose: str, text: str) -> bytes:
+        return self._database.lookup(f"connector.{purpose}", self._source, text)

@@ -1,27 +1,27 @@
-"""The connector's status report, stored in its state database so that other processes can read it."""
+"""The connector's status report, stored in the database so that other processes can read it."""
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any, Final
 
-from consilium.gateway.connector.state_store import FOLDER, KNOWN_FILE, SyncStateStore
+from consilium.database import TRANSIENT, Database
+from consilium.gateway.connector.state_store import SyncStateStore, stored_sources
 from consilium.gateway.connector.submission import SubmissionStats
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
-from consilium.runtime.locks import folder_lock
 
-_KEPT: Final = "status"
+STATUS: Final = "status"
 
 
 class StatusWriter:
     """Saves the FHIR connector's progress and last error. Updates block on disk I/O, but are infrequent."""
 
-    def __init__(self, known: SyncStateStore, url: str, told: SubmissionStats) -> None:
+    def __init__(
+        self, known: SyncStateStore, url: str, told: SubmissionStats, round_ms: int | None = None
+    ) -> None:
         self._known = known
         self._told = told
-        self._said: dict[str, Any] = {"url": url, "round_ms": None, "trouble": None, "types_left_out": {}}
-        self._said |= {"round_ms": (known.said(_KEPT) or {}).get("round_ms")}
+        self._said: dict[str, Any] = {"url": url, "round_ms": round_ms, "trouble": None, "types_left_out": {}}
         self._trouble: dict[str, Any] | None = None
 
     def waits(self, refusal: Refused | None, pause_s: float) -> None:
@@ -54,31 +54,24 @@ class StatusWriter:
             "left_out": self._told.left_out,
             "merged": self._told.merged,
         }
-        self._known.say(_KEPT, self._said)
+        try:
+            self._known.say(STATUS, self._said)
+        except Refused as refusal:
+            if refusal.code not in TRANSIENT:  # The connector must outlast an outage, which its log reports.
+                raise
 
 
-def statuses(data: Path) -> list[dict[str, Any]]:
+def statuses(database: Database) -> list[dict[str, Any]]:
     """Return each source server's last status, with resource counts and whether a connector is running (`runs`).
 
     Raises:
-        Refused: `following.unusable`.
+        Refused: `database.*`.
     """
     found = []
-    for path in sorted((data / FOLDER).glob(f"*/{KNOWN_FILE}")):
-        known = SyncStateStore(path.parent)
-        try:
-            resources = {fate.name.lower(): count for fate, count in known.counts().items()}
-            found.append(
-                {**(known.said(_KEPT) or {}), "resources": resources, "runs": _is_locked(path.parent)}
-            )
-        finally:
-            known.close()
+    for source in stored_sources(database):
+        known = SyncStateStore(database, source)
+        resources = {fate.name.lower(): count for fate, count in known.counts().items()}
+        if (release := database.backend.try_lock(known.lock_name)) is not None:
+            release()
+        found.append({**known.said(STATUS, {}), "resources": resources, "runs": release is None})
     return found
-
-
-def _is_locked(folder: Path) -> bool:
-    try:
-        with folder_lock(folder):
-            return False
-    except Refused as refusal:
-        return refusal.code == "store.locked"

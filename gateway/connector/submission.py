@@ -17,6 +17,7 @@ from typing import Final, Protocol
 import structlog
 from nacl.utils import random
 
+from consilium.database import errors as database_errors
 from consilium.gateway.connector.patients import Patients
 from consilium.gateway.connector.references import ReferenceCache
 from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus
@@ -34,9 +35,15 @@ AT_ONCE_MAX: Final = 16
 """The number of concurrent submissions. The queue commits concurrent batches together."""
 MARK_BYTES: Final = 16
 _UNKNOWN_PATIENT: Final = "receiving.unknown_patient"
-_LATER: Final = ("receiving.full", "receiving.unusable", "records.journal_unusable")
+_LATER: Final = ("receiving.full", *database_errors.CODES)
 
-_OF_PERSON: Final = ("bundle.person_", _UNKNOWN_PATIENT, "records.other_custodian", "erasure.erased")
+_OF_PERSON: Final = (
+    "bundle.person_",
+    _UNKNOWN_PATIENT,
+    "records.other_custodian",
+    "records.enrolment_suspended",
+    "erasure.erased",
+)
 """Errors that apply to all of a patient's records, so that bisecting would not help."""
 _FORGOTTEN: Final = "receiving.unusable"
 _WENT: Final = (SyncStatus.TAKEN, SyncStatus.GONE)
@@ -307,7 +314,7 @@ class ChangeSubmitter:
         for one in news:
             theirs.setdefault(one.patient, []).append(one)
         if leaving := [one.leaving() for one in news if not one.is_there]:
-            await asyncio.to_thread(self._known.note_durably, leaving)
+            await asyncio.to_thread(self._known.note, leaving)
 
         async def of(patient: str) -> None:
             async with self._turns:

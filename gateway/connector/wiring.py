@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from pathlib import Path
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
 import aiohttp
 
+from consilium.database import Database
 from consilium.gateway.connector.bulk_export import BulkExportClient
 from consilium.gateway.connector.deletions import Deletions
 from consilium.gateway.connector.http_client import SourceClient
@@ -22,26 +21,22 @@ from consilium.gateway.connector.reconciliation import Comparing
 from consilium.gateway.connector.references import ReferenceCache
 from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.source import Source
-from consilium.gateway.connector.state_store import FOLDER, SyncStateStore
-from consilium.gateway.connector.status import StatusWriter
+from consilium.gateway.connector.state_store import SyncStateStore
+from consilium.gateway.connector.status import STATUS, StatusWriter
 from consilium.gateway.connector.submission import ChangeSubmitter, IngestionPort
 from consilium.gateway.connector.sync_loop import SyncComponents, SyncLoop
-from consilium.runtime.locks import folder_lock
+from consilium.ledger.errors import Refused
 
-NAME_DIGITS: Final = 16
+LOCK_TIMEOUT_S: Final = 1.0
+"""How long to wait for the server's lock, which a status command holds for a moment."""
 ONCE_TRIES_MAX: Final = 5
-
-
-def folder_of(data: Path, source: Source) -> Path:
-    """Return the state folder of a source server."""
-    return data / FOLDER / hashlib.sha256(source.base.encode()).hexdigest()[:NAME_DIGITS]
 
 
 @asynccontextmanager
 async def open_connector(
     source: Source,
     road: IngestionPort,
-    data: Path,
+    database: Database,
     secret: bytes,
     opted_out: OptedOut,
     *,
@@ -51,24 +46,29 @@ async def open_connector(
 ) -> AsyncIterator[SyncLoop]:
     """Open a connector for a source server, and yield its sync loop.
 
-    `data` is the node's data folder, and `secret` (32 bytes) is the institution's. `is_once` limits retries, and
+    `secret` (32 bytes) is the institution's. `is_once` limits retries, and
     `is_confirmed` allows mass deletions.
 
     Raises:
-        Refused: `store.locked` if another process syncs the same server, or `following.unusable`.
+        Refused: `store.locked` if another process syncs the same server, or `database.*`.
     """
-    folder = folder_of(data, source)
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with folder_lock(folder):
-        known = await asyncio.to_thread(SyncStateStore, folder)
+    known = await asyncio.to_thread(SyncStateStore.open, database, source.base)
+    async with AsyncExitStack() as stack:
         try:
-            connector = aiohttp.TCPConnector(ssl=tls or True)
-            async with aiohttp.ClientSession(
-                connector=connector, cookie_jar=aiohttp.DummyCookieJar()
-            ) as session:
-                yield _rounds(session, source, road, known, secret, opted_out, is_once, is_confirmed)
-        finally:
-            await asyncio.to_thread(known.close)
+            await stack.enter_async_context(database.exclusive(known.lock_name, LOCK_TIMEOUT_S))
+        except Refused as refusal:
+            if refusal.code != "database.locked":
+                raise
+            raise Refused("store.locked", f"another connector is following {source.base}") from None
+        session = await stack.enter_async_context(
+            aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(ssl=tls or True), cookie_jar=aiohttp.DummyCookieJar()
+            )
+        )
+        last = await asyncio.to_thread(known.said, STATUS, {})
+        yield _rounds(
+            session, source, road, known, secret, opted_out, is_once, is_confirmed, last.get("round_ms")
+        )
 
 
 def _rounds(
@@ -80,13 +80,14 @@ def _rounds(
     opted_out: OptedOut,
     is_once: bool,
     is_confirmed: bool,
+    round_ms: int | None,
 ) -> SyncLoop:
     login = None if source.key is None else Login(session, source, source.key)
     asking = SourceClient(session, source, login, tries_max=ONCE_TRIES_MAX if is_once else 0)
     beside, patients = ReferenceCache(asking), Patients(asking, opted_out)
     handing = ChangeSubmitter(road, known, beside, patients, source.base, secret)
     again = ResourceRefetcher(asking, known, handing)
-    status = StatusWriter(known, source.base, handing.told)
+    status = StatusWriter(known, source.base, handing.told, round_ms)
     asking.waits = status.waits
     return SyncLoop(
         SyncComponents(

@@ -75,7 +75,7 @@ class MessageConverter:
         self._standing = standing
 
     def of(self, message: Message, now_ms: int) -> MessageEffects:
-        """Return the effects of a message. Raises Refused `bundle.*`, `mllp.nobodys`, `mllp.unusable`."""
+        """Return the effects of a message. Raises Refused `bundle.*`, `mllp.nobodys`, `database.*`."""
         found = read(message, "utf-8")
         persons = found.all("PID")
         if not persons or (len(persons) > 1 and found.event not in EVENTS):

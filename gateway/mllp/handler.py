@@ -14,11 +14,12 @@ from typing import Final
 
 import structlog
 
+from consilium.database import TRANSIENT
 from consilium.gateway.mllp import acknowledgements
 from consilium.gateway.mllp.changes import MessageConverter, MessageEffects
 from consilium.gateway.mllp.frames import Frame, framed
 from consilium.gateway.mllp.header import Header, header_of
-from consilium.gateway.mllp.message_store import ActiveRecordStore
+from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.ingest.queue.api import IngestionBatch, IngestionQueue
 from consilium.ingest.readers.hl7v2.framing import Message, messages
@@ -32,8 +33,6 @@ from consilium.runtime.logging.throttle import LogThrottle
 BATCH_MESSAGES_MAX: Final = 10_000
 REFUSALS_SAID: Final = 20
 """The number of errors logged per sender and code before throttling starts."""
-SOURCE: Final = "hl7v2"
-"""All senders share one source name, because a hospital's systems refer to the same patients."""
 _LOCKS: Final = 64
 _KEY: Final = Tag("consilium/messages-delivery/1")
 _UNKNOWN: Final = "receiving.unknown_patient"
@@ -117,10 +116,12 @@ class MessageHandler:
             begun = await asyncio.to_thread(self._standing.begin, key, changed.said, changed.over)
             try:
                 await self._deliver(key, changed)
-            except Refused:
-                await asyncio.to_thread(self._standing.undo, key, begun)
+            except Refused as refusal:
+                if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
+                    await asyncio.to_thread(self._standing.undo, key, begun)
                 raise
-            await asyncio.to_thread(self._settle, key, changed)
+            person = None if changed.traits is None else (changed.patient.reference, changed.traits)
+            await asyncio.to_thread(self._standing.finish, key, person)
         for claim in changed.claims:
             await asyncio.to_thread(self._tell, claim)
 
@@ -133,11 +134,6 @@ class MessageHandler:
             if refusal.code != _UNKNOWN or changed.is_told:
                 raise
             await self._road.take(IngestionBatch(key, SOURCE, (changed.patient, *changes)))
-
-    def _settle(self, key: bytes, changed: MessageEffects) -> None:
-        self._standing.finish(key)
-        if changed.traits is not None:
-            self._standing.describe(changed.patient.reference, changed.traits)
 
 
 def _messages(content: bytes) -> list[Message] | Refused:

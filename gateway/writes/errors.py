@@ -43,6 +43,7 @@ KINDS: Final[Mapping[str, ErrorStatus]] = {
     "bundle.oversized": TOO_LARGE,
     "corrections.not_yours": ErrorStatus(403, "forbidden"),
     "receiving.full": FULL,
+    "records.enrolment_suspended": ErrorStatus(503, "transient"),
     "receiving.unusable": ErrorStatus(503, "transient"),
 }
 REMEDIES: Final[Mapping[str, str]] = {

@@ -93,7 +93,7 @@ class DeduplicationResult:
 
 
 class RecordDeduplicator:
-    """Deduplicates one institution's imports. Raises Refused `records.journal_unusable`."""
+    """Deduplicates one institution's imports. Raises Refused `database.*`."""
 
     def __init__(self, session: Session, journal: IntakeJournal) -> None:
         self._session = session

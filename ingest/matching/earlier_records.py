@@ -22,7 +22,7 @@ _MARK: Final = Tag("consilium/intake-class/1")
 
 
 class EarlierClasses:
-    """Stores and looks up earlier records' categories. Methods block, and raise Refused `records.journal_unusable`."""
+    """Stores and looks up earlier records' categories. Methods block, and raise Refused `database.*`."""
 
     def __init__(self, journal: IntakeJournal, institution: Wallet) -> None:
         self._journal = journal

@@ -1,62 +1,52 @@
-"""The import journal: the institution's local database of patients, imported files and records.
-
-It must never leave the institution, because its patient keys can be brute-forced to medical record numbers.
-Demographics are stored only as salted hashes (`ingest/validation/demographics.py`), but an operator's reason for
-confirming a patient is stored as text. `forget` erases everything about a patient.
+"""The import journal: the institution's record of its patients, imported files and records.
 
 An import is journalled before its first transaction and again on completion. The completing transaction is saved
 before it is sent, so that it can be resubmitted after a crash to learn its outcome.
-
-Release 499cb9f wrote the tables `account`, `import` and `closing` in the same format. Its accounts have no
-demographics.
 """
 
 from __future__ import annotations
 
-import contextlib
-import sqlite3
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from consilium.ingest.validation import demographics as traits
+import sqlalchemy as sa
+
+from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.database.managed_wallets import Fence
+from consilium.database.suspensions import is_suspended
+from consilium.ingest.matching.tables import (
+    ACCOUNTS,
+    CATEGORIES,
+    CONFIRMATIONS,
+    CORRECTIONS,
+    ENROLMENT,
+    FINGERPRINTS,
+    IMPORTS,
+    NUMBERS,
+    SCHEMA,
+)
 from consilium.ingest.validation.demographics import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 from consilium.ledger.errors import Refused
 
-JOURNAL_FILE: Final = "intake.sqlite"
-JOURNAL_MODE: Final = 0o600
-LOCK_TIMEOUT_S: Final = 10.0
-
-_TABLES: Final = """
-CREATE TABLE IF NOT EXISTS account (identity BLOB PRIMARY KEY, person TEXT NOT NULL);
-CREATE TABLE IF NOT EXISTS import (
-    bundle BLOB PRIMARY KEY, file BLOB NOT NULL, identity BLOB NOT NULL, done INTEGER NOT NULL
-);
-CREATE TABLE IF NOT EXISTS closing (bundle BLOB PRIMARY KEY, raw BLOB NOT NULL);
-CREATE INDEX IF NOT EXISTS import_file ON import (file);
-CREATE TABLE IF NOT EXISTS number (
-    person TEXT NOT NULL, identity BLOB NOT NULL, system TEXT NOT NULL, PRIMARY KEY (person, identity)
-);
-CREATE TABLE IF NOT EXISTS traits (identity BLOB PRIMARY KEY, marks BLOB NOT NULL);
-CREATE TABLE IF NOT EXISTS confirmation (
-    identity BLOB NOT NULL, file BLOB NOT NULL, differing TEXT NOT NULL, reason TEXT NOT NULL, at_ms INTEGER NOT NULL
-);
-CREATE TABLE IF NOT EXISTS class_mark (
-    identity BLOB NOT NULL, mark BLOB NOT NULL, PRIMARY KEY (identity, mark)
-);
-CREATE TABLE IF NOT EXISTS recorded (
-    record BLOB PRIMARY KEY, name BLOB NOT NULL, content BLOB NOT NULL, version BLOB NOT NULL,
-    updated_ms INTEGER NOT NULL, identifiers BLOB NOT NULL, identity BLOB NOT NULL, bundle BLOB NOT NULL
-);
-CREATE TABLE IF NOT EXISTS correction (
-    record BLOB PRIMARY KEY, outdated BLOB NOT NULL, identity BLOB NOT NULL, bundle BLOB NOT NULL
-);
-CREATE INDEX IF NOT EXISTS recorded_identity ON recorded (identity);
-CREATE INDEX IF NOT EXISTS account_person ON account (person);
-CREATE INDEX IF NOT EXISTS number_identity ON number (identity);
-"""
+_PATIENT: Final = sa.bindparam("of", type_=sa.LargeBinary)
+_PERSON: Final = sa.select(ACCOUNTS.c.person).where(ACCOUNTS.c.patient == _PATIENT)
+_PEOPLE_BY_NUMBER: Final = (
+    sa.select(ACCOUNTS.c.person)
+    .join(NUMBERS, NUMBERS.c.patient == ACCOUNTS.c.patient)
+    .where(NUMBERS.c.number == sa.bindparam("number"))
+)
+_MARKS: Final = sa.select(CATEGORIES.c.mark).where(CATEGORIES.c.patient == _PATIENT)
+_FINISHED_FINGERPRINTS, _FINISHED_CORRECTIONS = (
+    sa.select(column)
+    .join(IMPORTS, IMPORTS.c.bundle == column.table.c.bundle)
+    .where(column.table.c.patient == _PATIENT, IMPORTS.c.is_done)
+    .order_by(column.table.c.position)
+    for column in (FINGERPRINTS.c.fingerprints, CORRECTIONS.c.ids)
+)
+_IMPORTS_OF_FILE: Final = IMPORTS.select().where(IMPORTS.c.file == sa.bindparam("file"))
+_IMPORT: Final = IMPORTS.select().where(IMPORTS.c.bundle == sa.bindparam("of"))
+_UPDATE_IMPORT: Final = IMPORTS.update().where(IMPORTS.c.bundle == sa.bindparam("of"))
 
 
 class StartedImport(NamedTuple):
@@ -101,6 +91,11 @@ class KnownPerson(NamedTuple):
     numbers: tuple[RecordNumber, ...] = ()
     traits: Traits | None = None
 
+    @property
+    def keys(self) -> list[PatientKey]:
+        """The patient's main key, and those of their record numbers."""
+        return list(dict.fromkeys((self.person, *(number.key for number in self.numbers))))
+
 
 class Confirmation(NamedTuple):
     """An operator's confirmation that a file belongs to a patient despite differing demographics."""
@@ -112,91 +107,112 @@ class Confirmation(NamedTuple):
 
 
 class IntakeJournal:
-    """The import journal's database. Methods block on disk I/O and raise Refused `records.journal_unusable`."""
+    """The import journal in the institution's database. Methods block and raise Refused `database.*`.
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
+    Args:
+        database: The institution's database. The journal prepares its store, unless `is_prepared` is set.
+        fence: Runs inside each write that leads to a ledger transaction, and raises an exception to prevent it.
+    """
+
+    def __init__(self, database: Database, fence: Fence | None = None, *, is_prepared: bool = False) -> None:
+        if not is_prepared:
+            database.prepare(SCHEMA)
+        self.database = database
+        self._fence: Fence = fence or (lambda transaction, patient: None)
+
+    # --- patients -----------------------------------------------------------------------------------------------------
+
+    def require_enrolment_open(self) -> None:
+        """Raise Refused `records.enrolment_suspended` if a restore has suspended the enrolment of new patients."""
+        with self.database.read() as transaction:
+            if is_suspended(transaction, ENROLMENT):
+                raise Refused("records.enrolment_suspended")
 
     def require_same_person(self, identity: bytes, person: PatientKey) -> None:
         """Raise Refused `bundle.another_patient` if the account is registered under a different patient key."""
-        with self._open() as journal:
-            found = journal.execute("SELECT person FROM account WHERE identity = ?", (identity,)).fetchone()
-        if found is not None and found[0] != person:
+        if self.person(identity) not in (None, person):
             raise _another(identity)
 
     def person(self, identity: bytes) -> PatientKey | None:
         """Return an account's patient key, or None if the account is unknown."""
-        with self._open() as journal:
-            found = journal.execute("SELECT person FROM account WHERE identity = ?", (identity,)).fetchone()
-        return None if found is None else PatientKey(found[0])
+        known = self.known(identity)
+        return None if known is None else known.person
 
     def known(self, identity: bytes) -> KnownPerson | None:
         """Return the patient behind an account, or None if the account is unknown."""
-        with self._open() as journal:
-            return _known(journal, identity)
+        with self.database.read() as transaction:
+            found = transaction.execute(_PERSON, {"of": self.database.patient_ref(identity)}).scalar()
+            return None if found is None else transaction.unpack(found, KnownPerson)
 
     def known_by(self, person: PatientKey) -> list[KnownPerson]:
         """Return the patients that have this key, as their main key or as a medical record number."""
-        asked = (
-            "SELECT identity FROM account WHERE person = ? UNION SELECT identity FROM number WHERE person = ?"
-        )
-        with self._open() as journal:
-            rows = journal.execute(asked, (person, person)).fetchall()
-            return [known for (identity,) in rows if (known := _known(journal, identity)) is not None]
+        with self.database.read() as transaction:
+            rows = transaction.execute(_PEOPLE_BY_NUMBER, {"number": self._number(person)}).scalars().all()
+            return sorted(
+                (transaction.unpack(one, KnownPerson) for one in rows), key=lambda one: one.identity
+            )
 
     def note_known(self, known: KnownPerson, confirmed: Confirmation | None = None) -> None:
         """Durably store a patient's numbers, demographics and any confirmation.
 
         Raises the same errors as `require_same_person`.
         """
-        with self._open() as journal:
-            journal.execute("INSERT OR IGNORE INTO account VALUES (?, ?)", (known.identity, known.person))
-            found = journal.execute(
-                "SELECT person FROM account WHERE identity = ?", (known.identity,)
-            ).fetchone()
-            if found[0] != known.person:
-                raise _another(known.identity)
-            journal.executemany(
-                "INSERT OR IGNORE INTO number VALUES (?, ?, ?)",
-                [(number.key, known.identity, number.system) for number in known.numbers],
-            )
-            if known.traits is not None:
-                marks = traits.encode(known.traits)
-                journal.execute("INSERT OR REPLACE INTO traits VALUES (?, ?)", (known.identity, marks))
-            if confirmed is not None:
-                journal.execute(
-                    "INSERT INTO confirmation VALUES (?, ?, ?, ?, ?)", (known.identity, *confirmed)
+        patient = self.database.patient_ref(known.identity)
+        with self.database.write() as transaction:
+            self._fence(transaction, patient)
+            if (stored := self.known(known.identity)) is not None:
+                if stored.person != known.person:
+                    raise _another(known.identity)
+                numbers = {one.key: one for one in (*stored.numbers, *known.numbers)}
+                known = known._replace(numbers=tuple(numbers.values()), traits=known.traits or stored.traits)
+            if known != stored:
+                transaction.upsert(ACCOUNTS, {"patient": patient, "person": transaction.pack(patient, known)})
+                transaction.insert_new(
+                    NUMBERS, [{"number": self._number(one), "patient": patient} for one in known.keys]
                 )
+            if confirmed is not None:
+                row = {
+                    "patient": patient,
+                    "position": _next_position(transaction, CONFIRMATIONS, patient),
+                    "confirmation": transaction.pack(patient, confirmed),
+                }
+                transaction.insert(CONFIRMATIONS, row)
 
     def confirmations(self, identity: bytes) -> list[Confirmation]:
         """Return an account's confirmations, oldest first."""
-        asked = (
-            "SELECT file, differing, reason, at_ms FROM confirmation WHERE identity = ? ORDER BY at_ms, rowid"
+        query = (
+            sa.select(CONFIRMATIONS.c.confirmation)
+            .where(CONFIRMATIONS.c.patient == self.database.patient_ref(identity))
+            .order_by(CONFIRMATIONS.c.position)
         )
-        with self._open() as journal:
-            return [Confirmation(*row) for row in journal.execute(asked, (identity,))]
+        with self.database.read() as transaction:
+            return [
+                transaction.unpack(one, Confirmation) for one in transaction.execute(query).scalars().all()
+            ]
+
+    # --- records ------------------------------------------------------------------------------------------------------
 
     def marks(self, identity: bytes) -> frozenset[bytes]:
         """Return the category hashes of an account's records (`ingest/matching/earlier_records.py`)."""
-        with self._open() as journal:
-            rows = journal.execute("SELECT mark FROM class_mark WHERE identity = ?", (identity,))
-            return frozenset(mark for (mark,) in rows)
+        with self.database.read() as transaction:
+            return frozenset(
+                transaction.execute(_MARKS, {"of": self.database.patient_ref(identity)}).scalars()
+            )
 
     def mark(self, identity: bytes, marks: Iterable[bytes]) -> None:
         """Durably add category hashes for an account."""
-        with self._open() as journal:
-            journal.executemany(
-                "INSERT OR IGNORE INTO class_mark VALUES (?, ?)", [(identity, one) for one in marks]
-            )
+        patient = self.database.patient_ref(identity)
+        if rows := [{"patient": patient, "mark": one} for one in marks]:
+            with self.database.write() as transaction:
+                self._fence(transaction, patient)
+                transaction.insert_new(CATEGORIES, rows)
 
     def recorded(self, identity: bytes) -> list[RecordFingerprint]:
         """Return the fingerprints of an account's records from finished imports, oldest first."""
-        asked = (
-            "SELECT record, name, content, version, updated_ms, identifiers FROM recorded JOIN import USING (bundle) "
-            "WHERE recorded.identity = ? AND done = 1 ORDER BY recorded.rowid"
-        )
-        with self._open() as journal:
-            return [RecordFingerprint(*row) for row in journal.execute(asked, (identity,))]
+        with self.database.read() as transaction:
+            rows = transaction.execute(_FINISHED_FINGERPRINTS, {"of": self.database.patient_ref(identity)})
+            bundles = [transaction.unpack(one, list[RecordFingerprint]) for one in rows.scalars().all()]
+        return [one for bundle in bundles for one in bundle]
 
     def note_recorded(
         self,
@@ -209,109 +225,107 @@ class IntakeJournal:
 
         They take effect when the import finishes.
         """
-        with self._open() as journal:
-            journal.executemany(
-                "INSERT OR REPLACE INTO recorded VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
-                [(*one, identity, bundle) for one in noted],
-            )
-            journal.executemany(
-                "INSERT OR REPLACE INTO correction VALUES (?, ?, ?, ?)",
-                [(new, old, identity, bundle) for new, old in outdated.items()],
-            )
+        patient = self.database.patient_ref(identity)
+        common = {"patient": patient, "bundle": self._bundle(bundle)}
+        with self.database.write() as transaction:
+            self._fence(transaction, patient)
+            if fingerprints := list(noted):
+                row = {
+                    "position": _next_position(transaction, FINGERPRINTS, patient),
+                    "fingerprints": transaction.pack(patient, fingerprints),
+                }
+                transaction.insert(FINGERPRINTS, common | row)
+            if outdated:
+                first = _next_position(transaction, CORRECTIONS, patient)
+                rows = [
+                    {
+                        "record": self._record(ids[0]),
+                        "position": position,
+                        "ids": transaction.pack(patient, ids),
+                    }
+                    for position, ids in enumerate(outdated.items(), first)
+                ]
+                transaction.upsert(CORRECTIONS, [common | row for row in rows])
 
     def corrections(self, identity: bytes) -> dict[bytes, bytes]:
         """Map each new version to the record that it must still replace, for finished imports, oldest first."""
-        asked = (
-            "SELECT record, outdated FROM correction JOIN import USING (bundle) WHERE correction.identity = ? "
-            "AND done = 1 ORDER BY correction.rowid"
-        )
-        with self._open() as journal:
-            return dict(journal.execute(asked, (identity,)).fetchall())
+        with self.database.read() as transaction:
+            rows = transaction.execute(_FINISHED_CORRECTIONS, {"of": self.database.patient_ref(identity)})
+            return dict(transaction.unpack(one, tuple[bytes, bytes]) for one in rows.scalars().all())
 
     def corrected(self, record: bytes) -> None:
         """Durably mark a version replacement as done."""
-        with self._open() as journal:
-            journal.execute("DELETE FROM correction WHERE record = ?", (record,))
+        with self.database.write() as transaction:
+            transaction.execute(CORRECTIONS.delete().where(CORRECTIONS.c.record == self._record(record)))
 
-    def forget(self, identity: bytes) -> int:
-        """Erase everything about an account, and return the number of its imports.
-
-        Deleted rows are overwritten, and the database is vacuumed.
-        """
-        with self._open() as journal:
-            theirs = "SELECT bundle FROM import WHERE identity = ?"
-            journal.execute(f"DELETE FROM closing WHERE bundle IN ({theirs})", (identity,))
-            count = journal.execute("DELETE FROM import WHERE identity = ?", (identity,)).rowcount
-            for table in (
-                "account",
-                "number",
-                "traits",
-                "confirmation",
-                "class_mark",
-                "recorded",
-                "correction",
-            ):
-                journal.execute(f"DELETE FROM {table} WHERE identity = ?", (identity,))
-        with self._open() as journal:
-            journal.execute("VACUUM")
-        return count
+    # --- imports ------------------------------------------------------------------------------------------------------
 
     def imports(self, file: bytes) -> list[StartedImport]:
         """Return the started imports of a file, given its SHA-256."""
-        with self._open() as journal:
-            rows = journal.execute(
-                "SELECT bundle, identity, done, raw FROM import LEFT JOIN closing USING (bundle) WHERE file = ?",
-                (file,),
-            )
-            return [StartedImport(bundle, identity, bool(done), raw) for bundle, identity, done, raw in rows]
+        with self.database.read() as transaction:
+            return [
+                StartedImport(
+                    *transaction.unpack(row.ids, tuple[bytes, bytes]),
+                    row.is_done,
+                    row.closing and transaction.decrypt(row.closing),
+                )
+                for row in transaction.execute(_IMPORTS_OF_FILE, {"file": self._file(file)}).all()
+            ]
+
+    def count_imports(self, identity: bytes) -> int:
+        """Return the number of an account's imports."""
+        query = sa.select(sa.func.count()).where(IMPORTS.c.patient == self.database.patient_ref(identity))
+        with self.database.read() as transaction:
+            return int(transaction.execute(query).scalar_one())
 
     def begin(self, file: bytes, patient: bytes, bundle: bytes) -> None:
         """Durably record the start of an import."""
-        with self._open() as journal:
-            journal.execute("INSERT INTO import VALUES (?, ?, ?, 0)", (bundle, file, patient))
+        ref = self.database.patient_ref(patient)
+        with self.database.write() as transaction:
+            self._fence(transaction, ref)
+            row = {"bundle": self._bundle(bundle), "file": self._file(file), "patient": ref, "is_done": False}
+            transaction.insert(IMPORTS, {**row, "ids": transaction.pack(ref, (bundle, patient))})
 
     def close(self, bundle: bytes, raw: bytes) -> None:
-        """Durably save the signed transaction that completes a bundle, before it is sent."""
-        with self._open() as journal:
-            journal.execute("INSERT INTO closing VALUES (?, ?)", (bundle, raw))
+        """Durably save the signed transaction that completes a bundle, before it is sent.
+
+        Raises Refused `database.erased` if the patient was erased after `begin`.
+        """
+        which = {"of": self._bundle(bundle)}
+        with self.database.write() as transaction:
+            if (row := transaction.execute(_IMPORT, which).first()) is None:
+                raise Refused("database.erased")
+            self._fence(transaction, row.patient)
+            transaction.execute(_UPDATE_IMPORT, {**which, "closing": transaction.encrypt(row.patient, raw)})
 
     def abandon(self, bundle: bytes) -> None:
         """Remove the transaction that `close` saved, because it will never take effect. Durable on return."""
-        with self._open() as journal:
-            journal.execute("DELETE FROM closing WHERE bundle = ?", (bundle,))
+        with self.database.write() as transaction:
+            transaction.execute(_UPDATE_IMPORT, {"of": self._bundle(bundle), "closing": None})
 
     def finish(self, bundle: bytes) -> None:
         """Durably mark an import as finished."""
-        with self._open() as journal:
-            journal.execute("DELETE FROM closing WHERE bundle = ?", (bundle,))
-            journal.execute("UPDATE import SET done = 1 WHERE bundle = ?", (bundle,))
+        with self.database.write() as transaction:
+            transaction.execute(
+                _UPDATE_IMPORT, {"of": self._bundle(bundle), "closing": None, "is_done": True}
+            )
 
-    @contextmanager
-    def _open(self) -> Iterator[sqlite3.Connection]:
-        try:
-            self._path.touch(JOURNAL_MODE)
-            with contextlib.closing(sqlite3.connect(self._path, timeout=LOCK_TIMEOUT_S)) as journal:
-                journal.execute("PRAGMA synchronous = FULL")
-                journal.execute("PRAGMA secure_delete = ON")
-                journal.executescript(_TABLES)
-                with journal:
-                    yield journal
-        except (OSError, sqlite3.Error) as error:
-            raise Refused("records.journal_unusable", f"{self._path}: {error}") from None
+    def _number(self, key: PatientKey) -> bytes:
+        return self.database.lookup("intake.number", key)
+
+    def _bundle(self, bundle: bytes) -> bytes:
+        return self.database.lookup("intake.bundle", bundle)
+
+    def _file(self, digest: bytes) -> bytes:
+        return self.database.lookup("intake.file", digest)
+
+    def _record(self, record: bytes) -> bytes:
+        return self.database.lookup("intake.record", record)
 
 
-def _known(journal: sqlite3.Connection, identity: bytes) -> KnownPerson | None:
-    found = journal.execute("SELECT person FROM account WHERE identity = ?", (identity,)).fetchone()
-    if found is None:
-        return None
-    numbers = journal.execute("SELECT person, system FROM number WHERE identity = ?", (identity,))
-    marks = journal.execute("SELECT marks FROM traits WHERE identity = ?", (identity,)).fetchone()
-    return KnownPerson(
-        identity,
-        PatientKey(found[0]),
-        tuple(RecordNumber(PatientKey(key), system) for key, system in numbers),
-        None if marks is None else traits.decode(marks[0]),
-    )
+def _next_position(transaction: DatabaseTransaction, table: sa.Table, patient: PatientRef) -> int:
+    last = transaction.execute(sa.select(sa.func.max(table.c.position)).where(table.c.patient == patient))
+    return (last.scalar() or 0) + 1
 
 
 def _another(identity: bytes) -> Refused:

@@ -139,7 +139,7 @@ class PatientMatcher:
 
         Raises:
             Refused: `bundle.another_patient`, `bundle.person_differs`, `bundle.person_unclear`,
-                `records.journal_unusable` or `wallet.*`.
+                `database.*` or `wallet.*`.
         """
         found = self._owners.get(file.sha256)
         if found is None:

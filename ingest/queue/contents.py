@@ -1,7 +1,4 @@
-"""The ingestion queue's stored formats, encrypted with a secret from the institution's wallet.
-
-Source references are stored as keyed hashes, so the file does not reveal them.
-"""
+"""The ingestion queue's stored formats, and the keyed hashes that stand for source references."""
 
 from __future__ import annotations
 
@@ -10,8 +7,8 @@ from typing import Final
 
 import msgspec
 
-from consilium.client.crypto import boxes
 from consilium.client.wallet import Wallet
+from consilium.database import Database
 from consilium.ingest.validation.conditions import Condition
 from consilium.ledger.crypto import Tag
 
@@ -62,31 +59,32 @@ class Person(msgspec.Struct, frozen=True, array_like=True):
     full_url: str | None
 
 
-class QueueCipher:
-    """Encrypts and hashes queue data with a key derived from the wallet's root, which survives signing key rotation."""
+class QueueHasher:
+    """Hashes identifiers with a key derived from the wallet's root, which survives signing key rotation."""
 
     def __init__(self, institution: Wallet) -> None:
-        self._key = _SECRET.digest(institution.root)
-        self._shares = msgspec.msgpack.Decoder(Share)
-        self._people = msgspec.msgpack.Decoder(Person)
-        self._out = msgspec.msgpack.Encoder()
+        self.key = _SECRET.digest(institution.root)
+
+    @classmethod
+    def of(cls, database: Database) -> QueueHasher:
+        """Return the hasher of the institution whose wallet opened a database."""
+        if database.wallet is None:
+            raise ValueError("the ingestion queue needs a database that an institution's wallet opened")
+        return cls(database.wallet)
 
     def mark(self, what: str, said: str) -> bytes:
         """Return the keyed hash of a value in the namespace `what`."""
-        return _MARK.digest(self._key, f"{what}\0{said}".encode("utf-8", "surrogatepass"))[:MARK_BYTES]
+        return _MARK.digest(self.key, f"{what}\0{said}".encode("utf-8", "surrogatepass"))[:MARK_BYTES]
 
     def number(self, key: str) -> bytes:
         """Return the keyed hash of a patient key (`ingest.validation.patient_identifiers`)."""
         return self.mark("number", key)
 
-    def seal(self, value: Share | Person) -> bytes:
-        """Encode and encrypt a value."""
-        return boxes.lock(self._key, self._out.encode(value))
+    def name(self, reference: str) -> bytes:
+        """Return the keyed hash of a reference that includes its source."""
+        return self.mark("name", reference)
 
-    def share(self, sealed: bytes) -> Share:
-        """Decrypt a patient's part of a batch. Raises Refused `sealing.damaged`."""
-        return self._shares.decode(boxes.unlock(self._key, sealed))
 
-    def person(self, sealed: bytes) -> Person:
-        """Decrypt a stored Patient resource. Raises Refused `sealing.damaged`."""
-        return self._people.decode(boxes.unlock(self._key, sealed))
+encode: Final = msgspec.msgpack.Encoder().encode
+decode_share: Final = msgspec.msgpack.Decoder(Share).decode
+decode_person: Final = msgspec.msgpack.Decoder(Person).decode

@@ -1,109 +1,140 @@
-"""Erase a patient's data from the ingestion queue: content after a ledger erasure, and later the identity mapping.
+"""Erase a patient from the ingestion queue.
 
-An erased patient is never imported again automatically. Their account blocks this while it is known. After that,
-hashes of their record numbers do, which are not linked to any account.
+An erased patient is never imported again automatically. A keyed hash of their account blocks that, and so do keyed
+hashes of their record numbers and source references, which are not linked to the account.
 """
 
 from __future__ import annotations
 
-import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Set
-from contextlib import closing, contextmanager
-from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from consilium.ingest.queue.database import INBOX_FILE, InboxFile
-from consilium.ingest.queue.inbox import RECORD_BYTES, ids_in
+import sqlalchemy as sa
+
+from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.database.managed_wallets import ManagedWallets
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.queue import inbox
+from consilium.ingest.queue.contents import QueueHasher
+from consilium.ingest.queue.tables import (
+    BATCHES,
+    BLOCKED,
+    ERASED_ACCOUNTS,
+    LEASES,
+    MEMBERS,
+    NAMES,
+    PARTS,
+    PEOPLE,
+    RECORDS,
+    RUNS,
+    SCHEMA,
+)
 
 ERASED: Final = "erasure.erased"
 
 
-def clear_erased(folder: Path, is_erased: Callable[[bytes], bool]) -> None:
-    """Delete erased patients' queued records and Patient resources. Blocks on disk I/O.
+class ErasureReport(NamedTuple):
+    """What an erasure removed: the journal's person, the number of imports, and a managed wallet.
 
-    Raises:
-        Refused: `receiving.unusable` or `receiving.full`.
+    If the wallet is a file outside the database, `file_mark` identifies its name (`wallet_file_mark`).
     """
-    with _opened(folder) as file:
-        if file is None:
-            return
-        with file.reading() as table:
-            people = table.execute("SELECT identity FROM person WHERE length(sealed) > 0").fetchall()
-        for identity in [one for (one,) in people if is_erased(one)]:
-            with file.writing() as table:
-                _drop_waiting(table, identity)
-                table.execute("UPDATE person SET sealed = x'' WHERE identity = ?", (identity,))
-        file.scrub()
+
+    person: bool = False
+    imports: int = 0
+    wallet: bool = False
+    file_mark: bytes = b""
 
 
-def names_of(folder: Path, identity: bytes) -> frozenset[bytes]:
-    """Return the hashed source references of a patient and their records. Raises the same errors as `clear_erased`."""
-    with _opened(folder) as file:
-        if file is None:
-            return frozenset()
-        with file.reading() as table:
-            rows = table.execute("SELECT mark FROM name WHERE person = ?", (identity,))
-            return frozenset(mark for (mark,) in rows)
+def wallet_file_mark(database: Database, identity: bytes, key: str) -> bytes:
+    """Return the keyed hash by which an erased account's wallet file is recognised if only a patient key names it."""
+    return database.lookup("queue.wallet file", identity, key)
 
 
-def keep_out(folder: Path, numbers: Iterable[bytes]) -> None:
-    """Block automatic imports for these hashed record numbers. Raises the same errors as `clear_erased`."""
-    with closing(InboxFile(folder / INBOX_FILE)) as file, file.writing() as table:
-        table.executemany("INSERT OR IGNORE INTO unlinked VALUES (?)", [(one,) for one in numbers])
+def stop_ingestion(database: Database, identity: bytes) -> None:
+    """Delete an erased patient's pending records and Patient resource, and reject further ones. It is idempotent.
 
-
-def forget(folder: Path, identity: bytes) -> None:
-    """Delete everything that links an account to a person or to source references.
-
-    Raises the same errors as `clear_erased`.
+    This keeps the link between the account and the person, which an institution needs while its legal hold applies.
     """
-    with _opened(folder) as file:
-        if file is None:
-            return
-        with file.reading() as table:
-            rows = table.execute("SELECT record FROM record WHERE person = ?", (identity,))
-            own = {record for (record,) in rows}
-            promised = table.execute("SELECT number, records FROM delivery") if own else ()
-            without = [(less, number) for number, said in promised if (less := _without(said, own)) != said]
-        with file.writing() as table:
-            _drop_waiting(table, identity)
-            # A resent batch is processed again. A batch with other patients' pending records is kept.
-            table.executemany(
-                "DELETE FROM delivery WHERE number = ? AND waiting = 0", [row[1:] for row in without]
+    database.prepare(SCHEMA)
+    patient = database.patient_ref(identity)
+    with database.write() as transaction:
+        _drop_pending(transaction, identity)
+        if transaction.execute(PEOPLE.select().where(PEOPLE.c.patient == patient)).first() is not None:
+            inbox.upsert_people(transaction, [inbox.QueuedPatient(identity, b"")])
+
+
+def prepare_erasure(transaction: DatabaseTransaction, identity: bytes) -> None:
+    """Block a patient whose rows are about to be deleted, and remove them from shared batches. It is idempotent."""
+    database = transaction.database
+    patient = database.patient_ref(identity)
+    _drop_pending(transaction, identity)
+    _leave_shared_batches(transaction, patient)
+    marks = list(transaction.execute(sa.select(NAMES.c.mark).where(NAMES.c.patient == patient)).scalars())
+    if (
+        database.keys.of_patient(patient) is not None
+    ):  # Without the key, only unreadable copies of rows remain.
+        journal = IntakeJournal(database, is_prepared=True)
+        known, imports = journal.known(identity), journal.count_imports(identity)
+        has_wallet = ManagedWallets(database, is_prepared=True).of_account(identity) is not None
+        if known is not None:
+            marks += map(QueueHasher.of(database).number, known.keys)
+        if known is not None or imports or has_wallet:
+            file_mark = (
+                b"" if known is None or has_wallet else wallet_file_mark(database, identity, known.person)
             )
-            table.executemany("UPDATE delivery SET records = ? WHERE number = ?", without)
-            for name in ("name", "record"):
-                table.execute(f"DELETE FROM {name} WHERE person = ?", (identity,))
-            table.execute("DELETE FROM person WHERE identity = ?", (identity,))
-        file.scrub()
+            _set_report(
+                transaction, identity, ErasureReport(known is not None, imports, has_wallet, file_mark)
+            )
+    transaction.insert_new(BLOCKED, [{"mark": one} for one in sorted(set(marks))])
 
 
-@contextmanager
-def _opened(folder: Path) -> Iterator[InboxFile | None]:
-    """Yield the queue's database, or None if it was never created."""
-    path = folder / INBOX_FILE
-    if not path.exists():
-        yield None
-        return
-    with closing(InboxFile(path)) as file:
-        yield file
-
-
-def _drop_waiting(table: sqlite3.Connection, identity: bytes) -> None:
-    """Delete a patient's pending records, and mark their batches as rejected with `erasure.erased`."""
-    theirs = "FROM share WHERE person = ?1"
-    table.execute(
-        f"UPDATE room SET bytes = bytes - (SELECT coalesce(sum(length(sealed)), 0) {theirs})", (identity,)
+def report_of(database: Database, identity: bytes) -> ErasureReport:
+    """Return what an account's erasure removed, unless `forget_report` was called."""
+    query = sa.select(ERASED_ACCOUNTS.c.report).where(
+        ERASED_ACCOUNTS.c.account == inbox.account_key(database, identity)
     )
-    table.execute(
-        f"UPDATE delivery SET waiting = waiting - (SELECT count(*) {theirs} AND delivery = delivery.number), "
-        f"code = CASE code WHEN '' THEN ?2 ELSE code END WHERE number IN (SELECT delivery {theirs})",
-        (identity, ERASED),
+    with database.read() as transaction:
+        found = transaction.execute(query).scalar()
+        return ErasureReport() if found is None else transaction.unpack(found, ErasureReport)
+
+
+def forget_report(database: Database, identity: bytes) -> None:
+    """Delete the report of an account's erasure."""
+    with database.write() as transaction:
+        _set_report(transaction, identity, None)
+
+
+def _set_report(transaction: DatabaseTransaction, identity: bytes, report: ErasureReport | None) -> None:
+    account = inbox.account_key(transaction.database, identity)
+    packed = None if report is None else transaction.pack(None, report)
+    transaction.upsert(ERASED_ACCOUNTS, {"account": account, "report": packed})
+
+
+def _drop_pending(transaction: DatabaseTransaction, identity: bytes) -> None:
+    """List the account as erased, delete its pending parts, and mark their batches as rejected."""
+    database = transaction.database
+    patient = database.patient_ref(identity)
+    transaction.insert_new(ERASED_ACCOUNTS, {"account": inbox.account_key(database, identity)})
+    pending = sa.select(PARTS.c.number).where(PARTS.c.patient == patient).limit(inbox.ROWS_PER_STATEMENT)
+    while numbers := transaction.execute(pending).scalars().all():
+        inbox.remove_parts(transaction, patient, numbers, 0, ERASED)
+    for table in (LEASES, RUNS):
+        transaction.execute(table.delete().where(table.c.patient == patient))
+
+
+def _leave_shared_batches(transaction: DatabaseTransaction, patient: PatientRef) -> None:
+    """Delete the finished batches that the patient shares with others, and remove their ids from pending ones."""
+    database = transaction.database
+    shared = (
+        BATCHES.select().join(MEMBERS, MEMBERS.c.batch == BATCHES.c.key).where(MEMBERS.c.patient == patient)
     )
-    for name in ("share", "queue", "run"):
-        table.execute(f"DELETE FROM {name} WHERE person = ?", (identity,))
-
-
-def _without(records: bytes, own: Set[bytes]) -> bytes:
-    """Zero these ids in a batch's list of record ids."""
-    return b"".join(bytes(RECORD_BYTES) if one in own else one for one in ids_in(records))
+    batches = transaction.execute(shared).all()
+    theirs = sa.select(RECORDS.c.record).where(RECORDS.c.patient == patient)
+    own = set(transaction.execute(theirs).scalars()) if any(one.waiting for one in batches) else set()
+    for batch in batches:
+        if not batch.waiting:
+            inbox.delete_batches(transaction, [batch.key])
+            continue
+        key, records = transaction.unpack(batch.ids, inbox.BatchIds)
+        others = [None if one is None or inbox.record_key(database, one) in own else one for one in records]
+        update = BATCHES.update().where(BATCHES.c.key == batch.key)
+        transaction.execute(update, {"ids": transaction.pack(None, (key, others))})

@@ -7,27 +7,81 @@ group.
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from consilium.ingest.queue.database import InboxFile
+import sqlalchemy as sa
+
+from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.ingest.queue.leases import Leases
+from consilium.ingest.queue.tables import (
+    BATCHES,
+    BLOCKED,
+    ERASED_ACCOUNTS,
+    LEASES,
+    MEMBERS,
+    NAMES,
+    PARTS,
+    PEOPLE,
+    RECORDS,
+    RUNS,
+    SCHEDULED_ERASURES,
+    SCHEMA,
+    TOTALS,
+)
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 KEPT_MS: Final = 90 * 24 * 60 * 60 * 1000
 """How long a finished batch's status is kept."""
-BATCH_SHARES_MAX: Final = 100
-RECORD_BYTES: Final = 16
-_NONE: Final = bytes(RECORD_BYTES)
+GROUP_PARTS_MAX: Final = 100
+GROUP_BYTES_MAX: Final = 16 * 1024 * 1024
+ROWS_PER_STATEMENT: Final = 500
+ERASURES_AT_ONCE_MAX: Final = 100
+
+_OF: Final = sa.bindparam("of", type_=sa.LargeBinary)
+_SOME: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
+_NUMBERS: Final = sa.bindparam("numbers", expanding=True, type_=sa.BigInteger)
+_BATCHES: Final = BATCHES.select().where(BATCHES.c.key.in_(_SOME))
+_ERASED: Final = sa.select(ERASED_ACCOUNTS.c.account).where(ERASED_ACCOUNTS.c.account.in_(_SOME))
+_BLOCKED: Final = BLOCKED.select().where(BLOCKED.c.mark.in_(_SOME))
+_NAMES: Final = NAMES.select().where(NAMES.c.mark.in_(_SOME))
+_CALLED: Final = (
+    sa.select(NAMES.c.mark, PEOPLE.c.person, RECORDS.c.ledger_id)
+    .join(PEOPLE, PEOPLE.c.patient == NAMES.c.patient)
+    .join(RECORDS, RECORDS.c.record == NAMES.c.record)
+    .where(NAMES.c.mark.in_(_SOME))
+)
+_PERSON: Final = PEOPLE.select().where(PEOPLE.c.patient == _OF)
+_RECORD: Final = RECORDS.select().where(RECORDS.c.record == _OF)
+_UPDATE_RECORD: Final = RECORDS.update().where(RECORDS.c.record == _OF)
+_NEXT_PARTS: Final = (
+    sa.select(PARTS.c.number, PARTS.c.group_id, PARTS.c.session_at, PARTS.c.size)
+    .where(PARTS.c.patient == _OF)
+    .order_by(PARTS.c.number)
+    .limit(GROUP_PARTS_MAX)
+)
+_ARE_THESE: Final = (PARTS.c.patient == _OF) & PARTS.c.number.in_(_NUMBERS)
+_CONTENTS: Final = sa.select(PARTS.c.contents).where(_ARE_THESE).order_by(PARTS.c.number)
+_SIZES: Final = sa.select(PARTS.c.batch, PARTS.c.size).where(_ARE_THESE)
+_TOTALS: Final = TOTALS.select()
+_HEIGHT, _CODE = sa.bindparam("at", type_=sa.BigInteger), sa.bindparam("error", type_=sa.Text)
+_PART_DONE: Final = (
+    BATCHES.update()
+    .where(BATCHES.c.key == _OF)
+    .values(
+        waiting=BATCHES.c.waiting - 1,
+        height=sa.case((BATCHES.c.height > _HEIGHT, BATCHES.c.height), else_=_HEIGHT),
+        code=sa.case((BATCHES.c.code == "", _CODE), else_=BATCHES.c.code),
+    )
+)
 
 
 class QueuedPatient(NamedTuple):
-    """A known patient: their account and encrypted Patient resource, which is empty after erasure."""
+    """A known patient: their account and encoded Patient resource, which is empty after erasure."""
 
     identity: bytes
-    sealed: bytes
+    resource: bytes
 
 
 class ReferenceMapping(NamedTuple):
@@ -39,13 +93,17 @@ class ReferenceMapping(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A batch to store: its key, assigned record ids, encrypted per-patient parts, patients and references."""
+    """A batch to store: its key, assigned record ids, encoded per-patient parts, patients and references.
+
+    `has_session` means that this process has the session of the practitioner who signs the records.
+    """
 
     key: bytes
     records: Sequence[bytes | None]
     shares: Sequence[tuple[bytes, bytes]]
     people: Sequence[QueuedPatient]
     names: Sequence[ReferenceMapping]
+    has_session: bool = False
 
 
 class State(NamedTuple):
@@ -56,6 +114,26 @@ class State(NamedTuple):
     waiting: int
     height: int
     code: str
+
+
+class BatchIds(NamedTuple):
+    """A batch's idempotency key and its assigned record ids."""
+
+    key: bytes
+    records: tuple[bytes | None, ...]
+
+
+class Group(NamedTuple):
+    """A patient's next pending parts, with their numbers. `id` is set if an earlier attempt has started them.
+
+    `follows_another` means that another process recorded the patient's previous group.
+    """
+
+    identity: bytes
+    id: bytes | None
+    numbers: list[int]
+    parts: list[bytes]
+    follows_another: bool
 
 
 class Run(NamedTuple):
@@ -70,160 +148,200 @@ class Run(NamedTuple):
 
 
 class Inbox:
-    """The queue's tables. Methods are thread-safe, block, and raise Refused `receiving.full`, `receiving.unusable`."""
+    """The queue's tables. Methods are thread-safe, block, and raise Refused `database.*`.
 
-    def __init__(self, path: Path, bytes_max: int) -> None:
-        self._file = InboxFile(path)
+    The methods that record a patient's progress raise Refused `receiving.taken_over` without that patient's lease.
+    """
+
+    def __init__(self, database: Database, bytes_max: int) -> None:
+        database.prepare(SCHEMA)
+        self.database = database
+        self.leases = Leases(database)
         self._bytes_max = bytes_max
-
-    def close(self) -> None:
-        """Close the database."""
-        self._file.close()
 
     # --- enqueuing ----------------------------------------------------------------------------------------------------
 
-    def keep(self, rows: Iterable[Row]) -> list[State]:
-        """Store batches in one durable transaction, skipping those whose key is already known."""
-        found = []
-        with self._file.writing() as table:
-            for row in rows:
-                known = _state(table, row.key)
-                if known is None:
-                    self._insert(table, row)
-                    known = State(row.key, tuple(row.records), len(row.shares), 0, "")
-                found.append(known)
-            (held,) = table.execute("SELECT bytes FROM room").fetchone()
-            if held > self._bytes_max:
-                raise Refused(
-                    "receiving.full", f"{held} bytes wait to be recorded; the limit is {self._bytes_max}"
-                )
-        return found
+    def keep(self, rows: Sequence[Row]) -> list[State | None]:
+        """Store batches in one durable transaction, skipping those whose key is already known.
 
-    def _insert(self, table: sqlite3.Connection, row: Row) -> None:
-        now_ms = wall_ms()
-        records = b"".join(one or _NONE for one in row.records)
-        number = table.execute(
-            "INSERT INTO delivery (key, records, waiting, height, code, at_ms) VALUES (?, ?, ?, 0, '', ?)",
-            (row.key, records, len(row.shares), now_ms),
-        ).lastrowid
-        for person, sealed in row.shares:
-            table.execute(
-                "INSERT INTO share (delivery, person, sealed) VALUES (?, ?, ?)", (number, person, sealed)
+        Return each batch's status, or None if it was not stored because one of its patients has just been erased.
+
+        Raises:
+            Refused: `receiving.full`.
+        """
+        database = self.database
+        with database.write() as transaction:
+            stored = _select(transaction, _BATCHES, [batch_key(database, row.key) for row in rows])
+            states = {state.key: state for state in (_state(transaction, one) for one in stored)}
+            accounts = [account_key(database, one.identity) for row in rows for one in row.people]
+            erased = {one.account for one in _select(transaction, _ERASED, accounts)}
+            new = []
+            for row in rows:
+                is_erased = any(account_key(database, one.identity) in erased for one in row.people)
+                if row.key not in states and not is_erased:
+                    states[row.key] = State(row.key, tuple(row.records), len(row.shares), 0, "")
+                    new.append(row)
+            self._insert_parts(transaction, new)
+            now_ms = wall_ms()
+            insert_batches(
+                transaction, [(states[row.key], now_ms, [one for one, _ in row.shares]) for row in new]
             )
-            table.execute("INSERT OR IGNORE INTO queue VALUES (?, 0)", (person,))
-        table.execute("UPDATE room SET bytes = bytes + ?", (sum(len(sealed) for _, sealed in row.shares),))
-        table.executemany("INSERT OR REPLACE INTO person VALUES (?, ?)", row.people)
-        for name in row.names:
-            before = None
-            if name.mark is not None:
-                asked = "SELECT record FROM name WHERE mark = ? AND person = ? AND record != ?"
-                before = table.execute(asked, name).fetchone()
-                table.execute("INSERT OR REPLACE INTO name VALUES (?, ?, ?)", name)
-            table.execute(
-                "INSERT INTO record VALUES (?, ?, ?, ?, ?) "
-                "ON CONFLICT (record) DO UPDATE SET before = coalesce(before, excluded.before)",
-                (name.record, name.person, number, name.record, before and before[0]),
+            upsert_people(transaction, [one for row in new for one in row.people])
+            self._insert_names(transaction, new)
+        return [states.get(row.key) for row in rows]
+
+    def _insert_parts(self, transaction: DatabaseTransaction, rows: Sequence[Row]) -> None:
+        parts = [(row, identity, contents) for row in rows for identity, contents in row.shares]
+        if not parts:
+            return
+        held, first = add_to_totals(transaction, sum(len(contents) for *_, contents in parts), len(parts))
+        if held > self._bytes_max:
+            raise Refused(
+                "receiving.full", f"{held} bytes wait to be recorded; the limit is {self._bytes_max}"
+            )
+        values, leases = [], {}
+        for number, (row, identity, contents) in enumerate(parts, first):
+            value = part_row(transaction, identity, number, batch_key(self.database, row.key), contents)
+            is_signed_here = row.has_session and self.leases.is_recording
+            values.append(value | {"session_at": self.leases.holder if is_signed_here else None})
+            if identity not in leases:
+                leases[identity] = self.leases.first_lease(value["patient"], number)
+        transaction.insert(PARTS, values)
+        transaction.insert_new(LEASES, list(leases.values()))
+
+    def _insert_names(self, transaction: DatabaseTransaction, rows: Sequence[Row]) -> None:
+        database = self.database
+        marks = [one.mark for row in rows for one in row.names if one.mark is not None]
+        names = {one.mark: one._asdict() for one in _select(transaction, _NAMES, marks)}
+        records: dict[bytes, dict[str, Any]] = {}
+        for row in rows:
+            for mark, identity, record in row.names:
+                patient, key, earlier = database.patient_ref(identity), record_key(database, record), None
+                if mark is not None:
+                    before = names.get(mark)
+                    if before is not None and before["patient"] == patient and before["record"] != key:
+                        earlier = before["record"]
+                    names[mark] = {"mark": mark, "patient": patient, "record": key}
+                value = {
+                    "record": key,
+                    "patient": patient,
+                    "batch": batch_key(database, row.key),
+                    "earlier": None,
+                }
+                first = records.setdefault(key, value | {"ledger_id": transaction.encrypt(patient, record)})
+                first["earlier"] = first["earlier"] or earlier
+        transaction.upsert(NAMES, list(names.values()))
+        if records:
+            insert = database.backend.insert(RECORDS)
+            kept = {"earlier": sa.func.coalesce(RECORDS.c.earlier, insert.excluded.earlier)}
+            transaction.execute(
+                insert.on_conflict_do_update(index_elements=["record"], set_=kept), list(records.values())
             )
 
     # --- lookups ------------------------------------------------------------------------------------------------------
 
     def state(self, key: bytes) -> State | None:
         """Return a batch's status, or None."""
-        with self._file.reading() as table:
-            return _state(table, key)
+        with self.database.read() as transaction:
+            return _find_state(transaction, batch_key(self.database, key))
 
     def called(self, marks: Collection[bytes]) -> dict[bytes, tuple[QueuedPatient, bytes]]:
         """Map each known hashed reference to its patient and current record id."""
-        asked = (
-            "SELECT identity, sealed, coalesce(stands, name.record) FROM name JOIN person ON name.person = identity "
-            "LEFT JOIN record USING (record) WHERE mark = ?"
-        )
-        with self._file.reading() as table:
-            rows = {one: table.execute(asked, (one,)).fetchone() for one in marks}
-        return {mark: (QueuedPatient(*row[:2]), row[2]) for mark, row in rows.items() if row is not None}
+        with self.database.read() as transaction:
+            return {
+                row.mark: (transaction.unpack(row.person, QueuedPatient), transaction.decrypt(row.ledger_id))
+                for row in _select(transaction, _CALLED, marks)
+            }
 
-    def is_erased(self, identity: bytes, numbers: Iterable[bytes]) -> bool:
-        """Return whether an account was erased or, without an account, whether a hashed record number is blocked."""
-        with self._file.reading() as table:
-            asked = "SELECT 1 FROM person WHERE identity = ? AND length(sealed) = 0"
-            if table.execute(asked, (identity,)).fetchone() is not None:
-                return True
-            asked = "SELECT 1 FROM unlinked WHERE mark = ?"
-            return not identity and any(table.execute(asked, (one,)).fetchone() for one in numbers)
+    def is_erased(self, identity: bytes, marks: Iterable[bytes]) -> bool:
+        """Return whether an account was erased or, without an account, whether a hashed identifier is blocked."""
+        with self.database.read() as transaction:
+            if identity:
+                return bool(_select(transaction, _ERASED, [account_key(self.database, identity)]))
+            return bool(_select(transaction, _BLOCKED, marks))
 
     def knows(self, identity: bytes) -> bool:
         """Return whether the queue has seen this account."""
-        with self._file.reading() as table:
+        with self.database.read() as transaction:
             return (
-                table.execute("SELECT 1 FROM person WHERE identity = ?", (identity,)).fetchone() is not None
+                transaction.execute(_PERSON, {"of": self.database.patient_ref(identity)}).first() is not None
             )
 
     def stands(self, record: bytes) -> bytes:
         """Return the actual ledger id for an assigned record id."""
-        with self._file.reading() as table:
-            found = table.execute("SELECT stands FROM record WHERE record = ?", (record,)).fetchone()
-        return record if found is None else bytes(found[0])
+        with self.database.read() as transaction:
+            found = transaction.execute(_RECORD, {"of": record_key(self.database, record)}).first()
+            return record if found is None else transaction.decrypt(found.ledger_id)
 
     def record(self, record: bytes) -> tuple[bytes, bytes, State | None, list[bytes]] | None:
         """Look up an assigned record id.
 
-        Return its patient, ledger id, batch status and pending encrypted parts, or None.
+        Return its patient, ledger id, batch status and pending encoded parts, or None.
         """
-        asked = "SELECT person, stands, delivery FROM record WHERE record = ?"
-        with self._file.reading() as table:
-            found = table.execute(asked, (record,)).fetchone()
+        with self.database.read() as transaction:
+            found = transaction.execute(_RECORD, {"of": record_key(self.database, record)}).first()
             if found is None:
                 return None
-            person, stands, number = found
-            key = table.execute("SELECT key FROM delivery WHERE number = ?", (number,)).fetchone()
-            rows = table.execute(
-                "SELECT sealed FROM share WHERE person = ? AND delivery = ?", (person, number)
-            )
-            sealed = [one for (one,) in rows]
-            return person, stands, None if key is None else _state(table, key[0]), sealed
+            person = transaction.execute(_PERSON, {"of": found.patient}).one().person
+            state, parts = _find_state(transaction, found.batch), []
+            if state is not None and state.waiting:
+                pending = sa.select(PARTS.c.contents).where(
+                    PARTS.c.patient == found.patient, PARTS.c.batch == found.batch
+                )
+                parts = [transaction.decrypt(one) for one in transaction.execute(pending).scalars().all()]
+            identity = transaction.unpack(person, QueuedPatient).identity
+            return identity, transaction.decrypt(found.ledger_id), state, parts
 
     # --- recording ----------------------------------------------------------------------------------------------------
 
-    def waiting(self, busy: Collection[bytes], most: int) -> list[bytes]:
-        """Return the patients with pending records who are due and not `busy`, longest waiting first."""
-        now_ms = wall_ms()
-        asked = "SELECT person FROM queue WHERE after_ms <= ? ORDER BY after_ms, rowid LIMIT ?"
-        with self._file.reading() as table:
-            rows = table.execute(asked, (now_ms, most + len(busy))).fetchall()
-        return [person for (person,) in rows if person not in busy][:most]
+    def next_group(self, patient: PatientRef) -> Group | None:
+        """Take a patient's lease, and return the group that was already started, or else as many parts as fit.
 
-    def shares(self, person: bytes) -> list[tuple[int, bytes | None, bytes]]:
-        """Return a patient's next pending parts, each as its number, group id and encrypted contents."""
-        asked = "SELECT number, batch, sealed FROM share WHERE person = ? ORDER BY number LIMIT ?"
-        with self._file.reading() as table:
-            return table.execute(asked, (person, BATCH_SHARES_MAX)).fetchall()
-
-    def leave(self, batch: bytes, numbers: Sequence[int]) -> None:
-        """Durably assign parts to a group before they are sent to the ledger."""
-        with self._file.writing() as table:
-            table.executemany(
-                "UPDATE share SET batch = ? WHERE number = ?", [(batch, one) for one in numbers]
+        Return None if another process has the lease, or if nothing is pending.
+        """
+        if not self.leases.claim(patient):
+            return None
+        with self.database.read() as transaction:
+            rows = transaction.execute(_NEXT_PARTS, {"of": patient}).all()
+            numbers: list[int] = []
+            size = 0
+            for row in rows:
+                size += row.size
+                is_foreign = row.group_id is None and row.session_at not in (None, rows[0].session_at)
+                if numbers and (row.group_id != rows[0].group_id or size > GROUP_BYTES_MAX or is_foreign):
+                    break
+                numbers.append(row.number)
+            if not numbers:
+                return None
+            person = transaction.execute(_PERSON, {"of": patient}).one()
+            parts = transaction.execute(_CONTENTS, {"of": patient, "numbers": numbers}).scalars().all()
+            return Group(
+                transaction.unpack(person.person, QueuedPatient).identity,
+                rows[0].group_id,
+                numbers,
+                [transaction.decrypt(one) for one in parts],
+                person.recorded_by not in (None, self.leases.holder),
             )
+
+    def leave(self, person: bytes, group: bytes, numbers: Sequence[int]) -> None:
+        """Durably assign a patient's parts to a group before they are sent to the ledger."""
+        patient = self.database.patient_ref(person)
+        with self.database.write() as transaction:
+            self.leases.require(transaction, patient)
+            values = {"of": patient, "numbers": list(numbers), "group_id": group}
+            transaction.execute(PARTS.update().where(_ARE_THESE), values)
 
     def note_run(self, person: bytes, digest: bytes, run: Run) -> None:
-        """Durably store an import's progress until `arrived` is called.
-
-        Does nothing if the patient was erased meanwhile.
-        """
-        same = b"".join(promised + stands for promised, stands in run.same.items())
-        with self._file.writing() as table:
-            table.execute(
-                "INSERT OR REPLACE INTO run SELECT ?1, ?2, ?3, ?4 WHERE EXISTS (SELECT 1 FROM share WHERE person = ?2)",
-                (digest, person, same, run.is_done),
-            )
+        """Durably store an import's progress until `arrived` is called."""
+        with self.database.write() as transaction:
+            self.leases.require(transaction, self.database.patient_ref(person))
+            transaction.upsert(RUNS, run_row(transaction, person, digest, run))
 
     def noted_run(self, digest: bytes) -> Run:
         """Return the stored progress of an import."""
-        with self._file.reading() as table:
-            found = table.execute("SELECT same, is_done FROM run WHERE digest = ?", (digest,)).fetchone()
-        same, is_done = found or (b"", False)
-        ids = ids_in(same)
-        return Run(dict(zip(ids[::2], ids[1::2], strict=True)), bool(is_done))
+        with self.database.read() as transaction:
+            found = transaction.execute(sa.select(RUNS.c.run).where(RUNS.c.digest == digest)).scalar()
+            return Run({}, is_done=False) if found is None else transaction.unpack(found, Run)
 
     def arrived(
         self,
@@ -238,72 +356,182 @@ class Inbox:
 
         `same` maps assigned ids to ledger ids.
         """
-        with self._file.writing() as table:
-            for number in numbers:
-                found = table.execute(
-                    "SELECT delivery, length(sealed) FROM share WHERE number = ?", (number,)
-                ).fetchone()
-                if found is None:
-                    continue  # The patient was erased meanwhile.
-                delivery, size = found
-                table.execute("DELETE FROM share WHERE number = ?", (number,))
-                table.execute("UPDATE room SET bytes = bytes - ?", (size,))
-                table.execute(
-                    "UPDATE delivery SET waiting = waiting - 1, height = max(height, ?), "
-                    "code = CASE code WHEN '' THEN ? ELSE code END WHERE number = ?",
-                    (height, code, delivery),
-                )
-                if code:  # After a rejection, the reference points to the previous version again.
-                    table.execute(
-                        "UPDATE record SET stands = coalesce((SELECT earlier.stands FROM record AS earlier "
-                        "WHERE earlier.record = record.before), before) "
-                        "WHERE delivery = ? AND person = ? AND before IS NOT NULL",
-                        (delivery, person),
-                    )
-            table.executemany(
-                "UPDATE record SET stands = ? WHERE record = ?", [(two, one) for one, two in same.items()]
-            )
-            table.execute("DELETE FROM run WHERE person = ?", (person,))
-            if table.execute("SELECT 1 FROM share WHERE person = ?", (person,)).fetchone() is None:
-                table.execute("DELETE FROM queue WHERE person = ?", (person,))
+        patient = self.database.patient_ref(person)
+        with self.database.write() as transaction:
+            self.leases.require(transaction, patient)
+            first = transaction.execute(_NEXT_PARTS, {"of": patient}).first()
+            batches = remove_parts(transaction, patient, numbers, height, code)
+            if code:
+                _restore_earlier_versions(transaction, patient, batches)
+            if same:
+                rows = [
+                    {
+                        "of": record_key(self.database, assigned),
+                        "ledger_id": transaction.encrypt(patient, actual),
+                    }
+                    for assigned, actual in same.items()
+                ]
+                transaction.execute(_UPDATE_RECORD, rows)
+            transaction.execute(RUNS.delete().where(RUNS.c.patient == patient))
+            mine = PEOPLE.update().where(PEOPLE.c.patient == patient)
+            transaction.execute(mine, {"recorded_by": self.leases.holder})
+            following = transaction.execute(_NEXT_PARTS, {"of": patient}).first()
+            if following is None:
+                transaction.execute(LEASES.delete().where(LEASES.c.patient == patient))
+            elif following.session_at not in (None, self.leases.holder, first and first.session_at):
+                # Only that process can have the practitioner sign the next part.
+                self.leases.pass_on(transaction, patient, following.session_at)
 
-    def put_off(self, person: bytes, until_ms: int) -> None:
-        """Postpone a patient's pending records until `until_ms`."""
-        with self._file.writing() as table:
-            table.execute("UPDATE queue SET after_ms = ? WHERE person = ?", (until_ms, person))
+    # --- maintenance --------------------------------------------------------------------------------------------------
 
     def order(self, erasure: bytes, due_ms: int) -> None:
         """Durably schedule an erasure."""
-        with self._file.writing() as table:
-            table.execute("INSERT OR REPLACE INTO ordered VALUES (?, ?)", (erasure, due_ms))
+        with self.database.write() as transaction:
+            transaction.upsert(SCHEDULED_ERASURES, erasure_row(transaction, erasure, due_ms))
 
     def due(self, now_ms: int) -> list[bytes]:
         """Return the scheduled erasures that are due."""
-        with self._file.reading() as table:
-            rows = table.execute("SELECT erasure FROM ordered WHERE due_ms <= ? LIMIT 100", (now_ms,))
-            return [erasure for (erasure,) in rows]
+        query = sa.select(SCHEDULED_ERASURES.c.erasure).where(SCHEDULED_ERASURES.c.due_ms <= now_ms)
+        with self.database.read() as transaction:
+            rows = transaction.execute(query.limit(ERASURES_AT_ONCE_MAX)).scalars().all()
+            return [transaction.decrypt(one) for one in rows]
 
     def settled(self, erasure: bytes) -> None:
         """Remove an erasure from the schedule."""
-        with self._file.writing() as table:
-            table.execute("DELETE FROM ordered WHERE erasure = ?", (erasure,))
+        with self.database.write() as transaction:
+            mark = erasure_row(transaction, erasure, 0)["mark"]
+            transaction.execute(SCHEDULED_ERASURES.delete().where(SCHEDULED_ERASURES.c.mark == mark))
 
     def sweep(self) -> None:
-        """Delete the status of finished batches older than KEPT_MS."""
-        with self._file.writing() as table:
-            long_ago_ms = wall_ms() - KEPT_MS
-            table.execute("DELETE FROM delivery WHERE waiting = 0 AND at_ms < ?", (long_ago_ms,))
+        """Delete the status of finished batches older than KEPT_MS, in short transactions."""
+        old = sa.select(BATCHES.c.key).where(BATCHES.c.waiting == 0, BATCHES.c.at_ms < wall_ms() - KEPT_MS)
+        while True:
+            with self.database.write() as transaction:
+                keys = transaction.execute(old.limit(ROWS_PER_STATEMENT)).scalars().all()
+                if not keys:
+                    return
+                delete_batches(transaction, keys)
 
 
-def _state(table: sqlite3.Connection, key: bytes) -> State | None:
-    asked = "SELECT key, records, waiting, height, code FROM delivery WHERE key = ?"
-    found = table.execute(asked, (key,)).fetchone()
-    if found is None:
-        return None
-    key, records, waiting, height, code = found
-    return State(key, tuple(None if one == _NONE else one for one in ids_in(records)), waiting, height, code)
+def batch_key(database: Database, key: bytes) -> bytes:
+    """Return the keyed hash of a batch's idempotency key."""
+    return database.lookup("queue.batch", key)
 
 
-def ids_in(joined: bytes) -> list[bytes]:
-    """Split a column of concatenated record ids."""
-    return [joined[start : start + RECORD_BYTES] for start in range(0, len(joined), RECORD_BYTES)]
+def record_key(database: Database, record: bytes) -> bytes:
+    """Return the keyed hash of an assigned record id."""
+    return database.lookup("queue.record", record)
+
+
+def account_key(database: Database, identity: bytes) -> bytes:
+    """Return the keyed hash under which an erased account is listed."""
+    return database.lookup("queue.erased", identity)
+
+
+def part_row(
+    transaction: DatabaseTransaction, identity: bytes, number: int, batch: bytes, contents: bytes
+) -> dict[str, Any]:
+    """Return the row for a patient's part of the batch with the keyed hash `batch`."""
+    patient = transaction.database.patient_ref(identity)
+    row = {"patient": patient, "number": number, "batch": batch, "size": len(contents)}
+    return row | {"contents": transaction.encrypt(patient, contents)}
+
+
+def run_row(transaction: DatabaseTransaction, identity: bytes, digest: bytes, run: Run) -> dict[str, Any]:
+    """Return the row for an import's progress."""
+    patient = transaction.database.patient_ref(identity)
+    return {"digest": digest, "patient": patient, "run": transaction.pack(patient, run)}
+
+
+def erasure_row(transaction: DatabaseTransaction, erasure: bytes, due_ms: int) -> dict[str, Any]:
+    """Return the row for a scheduled erasure."""
+    mark = transaction.database.lookup("queue.erasure", erasure)
+    return {"mark": mark, "erasure": transaction.encrypt(None, erasure), "due_ms": due_ms}
+
+
+def insert_batches(
+    transaction: DatabaseTransaction, batches: Iterable[tuple[State, int, Collection[bytes]]]
+) -> None:
+    """Store the status of batches, each with its time of arrival and its patients' accounts."""
+    database, rows, members = transaction.database, [], []
+    for state, at_ms, accounts in batches:
+        key, patients = batch_key(database, state.key), [database.patient_ref(one) for one in accounts]
+        owner = patients[0] if len(patients) == 1 else None
+        if owner is None:
+            members += [{"batch": key, "patient": one} for one in patients]
+        row = {"key": key, "patient": owner, "ids": transaction.pack(owner, (state.key, state.records))}
+        rows.append(
+            row | {"waiting": state.waiting, "height": state.height, "code": state.code, "at_ms": at_ms}
+        )
+    transaction.insert(BATCHES, rows)
+    transaction.insert(MEMBERS, members)
+
+
+def delete_batches(transaction: DatabaseTransaction, keys: Sequence[bytes]) -> None:
+    """Delete the status of the batches with these keyed hashes."""
+    transaction.execute(BATCHES.delete().where(BATCHES.c.key.in_(keys)))
+    transaction.execute(MEMBERS.delete().where(MEMBERS.c.batch.in_(keys)))
+
+
+def upsert_people(transaction: DatabaseTransaction, people: Iterable[QueuedPatient]) -> None:
+    """Store patients' latest Patient resources."""
+    latest = {transaction.database.patient_ref(one.identity): one for one in people}
+    transaction.upsert(
+        PEOPLE, [{"patient": ref, "person": transaction.pack(ref, one)} for ref, one in latest.items()]
+    )
+
+
+def add_to_totals(transaction: DatabaseTransaction, size: int, parts: int = 0) -> tuple[int, int]:
+    """Add to the pending bytes and reserve numbers for new parts. Return the new total and the first number."""
+    totals = transaction.execute(_TOTALS).first()
+    held, last = (0, 0) if totals is None else (totals.pending_bytes, totals.last_number)
+    values = {"one": 1, "pending_bytes": held + size, "last_number": last + parts}
+    transaction.execute(TOTALS.insert() if totals is None else TOTALS.update(), values)
+    return held + size, last + 1
+
+
+def remove_parts(
+    transaction: DatabaseTransaction, patient: PatientRef, numbers: Sequence[int], height: int, code: str
+) -> list[bytes]:
+    """Delete a patient's parts, and add their outcome to their batches' status. Return those batches' keyed hashes."""
+    which = {"of": patient, "numbers": list(numbers)}
+    if parts := transaction.execute(_SIZES, which).all():
+        transaction.execute(PARTS.delete().where(_ARE_THESE), which)
+        transaction.execute(_PART_DONE, [{"of": one.batch, "at": height, "error": code} for one in parts])
+        add_to_totals(transaction, -sum(one.size for one in parts))
+    return [one.batch for one in parts]
+
+
+def _restore_earlier_versions(
+    transaction: DatabaseTransaction, patient: PatientRef, batches: Sequence[bytes]
+) -> None:
+    """Make the references of rejected records point to their previous versions again."""
+    earlier = RECORDS.alias()
+    previous_id = (
+        sa.select(earlier.c.ledger_id).where(earlier.c.record == RECORDS.c.earlier).scalar_subquery()
+    )
+    rejected = RECORDS.update().where(
+        RECORDS.c.patient == patient, RECORDS.c.batch.in_(batches), RECORDS.c.earlier.is_not(None)
+    )
+    transaction.execute(rejected.values(ledger_id=sa.func.coalesce(previous_id, RECORDS.c.ledger_id)))
+
+
+def _select(
+    transaction: DatabaseTransaction, query: sa.Executable, keys: Iterable[bytes]
+) -> list[sa.Row[Any]]:
+    """Return the rows of a query for any number of keys."""
+    wanted = list(dict.fromkeys(keys))
+    return [
+        row
+        for start in range(0, len(wanted), ROWS_PER_STATEMENT)
+        for row in transaction.execute(query, {"some": wanted[start : start + ROWS_PER_STATEMENT]}).all()
+    ]
+
+
+def _find_state(transaction: DatabaseTransaction, batch: bytes) -> State | None:
+    return next((_state(transaction, row) for row in _select(transaction, _BATCHES, [batch])), None)
+
+
+def _state(transaction: DatabaseTransaction, row: sa.Row[Any]) -> State:
+    key, records = transaction.unpack(row.ids, BatchIds)
+    return State(key, records, row.waiting, row.height, row.code)

@@ -6,28 +6,24 @@ import asyncio
 import hashlib
 import json
 import re
-import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Final
 
 from consilium.client.session import Session
 from consilium.contracts.people import identity as identities
 from consilium.contracts.records import tombstones
 from consilium.ingest import enrolment
-from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice, PatientMatcher
 from consilium.ingest.queue.accounts import Accounts
-from consilium.ingest.queue.contents import Person, QueueCipher
+from consilium.ingest.queue.contents import Person, QueueHasher, decode_person
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.readers import reference_names
 from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
-from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
 
-PEOPLE_MAX: Final = 1_000
-"""The size of the cache of decrypted Patient resources."""
+SOUND_ACCOUNTS_MAX: Final = 100_000
 _ACCOUNT: Final = re.compile(r"(?:.*/)?Patient/(?P<id>[0-9a-f]{32})")
 
 
@@ -62,26 +58,23 @@ class PatientResolver:
         self,
         session: Session,
         inbox: Inbox,
-        sealing: QueueCipher,
+        hasher: QueueHasher,
         accounts: Accounts,
         journal: IntakeJournal,
         systems: Iterable[str],
     ) -> None:
         self._session = session
         self._inbox = inbox
-        self._sealing = sealing
+        self._hasher = hasher
         self._accounts = accounts
         self._journal = journal
         self._systems = tuple(systems)
-        self._person = lru_cache(PEOPLE_MAX)(sealing.person)
-        self._meeting = threading.Lock()
-        """Serialises matching, so that concurrent patients with one record number are compared with each other."""
         self._sound: set[bytes] = set()
         """The accounts for which this institution is known to be able to record."""
 
     def mark(self, source: str, name: str) -> bytes:
         """Return the keyed hash of a source's reference."""
-        return mark_of(self._sealing, source, name)
+        return self._hasher.name(address(source, name) or f"{source} {name}")
 
     async def called(self, source: str, named: Iterable[str]) -> dict[str, ResolvedPatient]:
         """Resolve patient references from the source's earlier batches or from the ledger.
@@ -105,9 +98,9 @@ class PatientResolver:
         for name, mark in marks.items():
             if mark in found:
                 known, _ = found[mark]
-                if not known.sealed:
+                if not known.resource:
                     raise Refused("erasure.erased", "the patient")
-                people[name] = ResolvedPatient(known.identity, self._person(known.sealed))
+                people[name] = ResolvedPatient(known.identity, decode_person(known.resource))
             elif (account := _ACCOUNT.fullmatch(name)) is not None:
                 identity = bytes.fromhex(account["id"])
                 if self._inbox.is_erased(identity, ()):
@@ -126,44 +119,41 @@ class PatientResolver:
         if await self._session.state(tombstones.ERASED_PATIENTS, identity) is not None:
             raise Refused("erasure.erased", "the patient")
         await enrolment.require_custody(self._session, identity)
+        if len(self._sound) >= SOUND_ACCOUNTS_MAX:
+            self._sound.clear()
         self._sound.add(identity)
         return True
 
-    async def met(self, person: Person, before: ResolvedPatient | None) -> ResolvedPatient:
-        """Match a Patient resource to an account, creating one if needed. `before` is its earlier match, if any.
+    async def met(
+        self, person: Person, before: ResolvedPatient | None, marks: Sequence[bytes]
+    ) -> ResolvedPatient:
+        """Match a Patient resource to an account, creating one if needed.
+
+        `before` is its earlier match, if any, and `marks` are the keyed hashes of the source's references to it.
 
         Raises:
-            Refused: `erasure.erased`, or as `Whose.owner` and `Accounts.admit`.
+            Refused: `erasure.erased`, or as `PatientMatcher.owner` and `Accounts.admit`.
         """
         if before is not None and before.person == person:
             return before
-        return ResolvedPatient(await asyncio.to_thread(self._met, person, before), person)
+        return ResolvedPatient(await asyncio.to_thread(self._met, person, before, marks), person)
 
-    def _met(self, person: Person, before: ResolvedPatient | None) -> bytes:
-        with self._meeting:
-            return self._owner(person, before)
+    def _met(self, person: Person, before: ResolvedPatient | None, marks: Sequence[bytes]) -> bytes:
+        # One transaction matches and enrols, so that concurrent processes give a patient only one account.
+        with self._inbox.database.write():
+            return self._owner(person, before, marks)
 
-    def _owner(self, person: Person, before: ResolvedPatient | None) -> bytes:
+    def _owner(self, person: Person, before: ResolvedPatient | None, marks: Sequence[bytes]) -> bytes:
         wallets = self._accounts if before is None else _Named(before.identity)
         word = OperatorChoice(None if before is None else before.identity)
         whose, told = PatientMatcher(wallets, self._journal, self._systems, word), document(person)
         owner = whose.owner(told)
-        numbers = map(self._sealing.number, keys_of(owner.known))
-        if self._inbox.is_erased(owner.known.identity, numbers):
+        numbers = map(self._hasher.number, owner.known.keys)
+        if self._inbox.is_erased(owner.known.identity, [*numbers, *marks]):
             raise Refused("erasure.erased", "the patient")
         identity = owner.known.identity or self._accounts.admit(owner.known.person)
         whose.opened(told, identity)
         return identity
-
-
-def mark_of(sealing: QueueCipher, source: str, name: str) -> bytes:
-    """Return the keyed hash of a source's reference."""
-    return sealing.mark("name", address(source, name) or f"{source} {name}")
-
-
-def keys_of(known: KnownPerson) -> list[PatientKey]:
-    """Return all of a patient's keys."""
-    return [known.person, *(number.key for number in known.numbers)]
 
 
 def _nameless(identity: bytes) -> ResolvedPatient:

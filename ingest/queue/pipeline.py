@@ -10,33 +10,31 @@ import asyncio
 import contextlib
 import secrets
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import accumulate
-from pathlib import Path
 from typing import Final
 
 import msgspec
 import structlog
 
 from consilium.client.session import Session
+from consilium.database import PatientRef, errors as database_errors
 from consilium.ingest.queue.api import AcceptedBatch, AcceptedRecord, IngestionBatch, QueuedBatchStatus
-from consilium.ingest.queue.contents import QueueCipher, Share
+from consilium.ingest.queue.contents import Share, decode_share
 from consilium.ingest.queue.inbox import Inbox, Row, State
+from consilium.ingest.queue.leases import RENEW_EVERY_S
 from consilium.ingest.queue.recorder import QueueRecorder, RecordingProgress
 from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_ms
-from consilium.runtime.locks import folder_lock
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.threads import own_threads
 from consilium.runtime.transient_errors import is_transient_error
 
 AT_ONCE_MAX: Final = 8
 """The number of patients whose records are submitted concurrently."""
-TOGETHER_BYTES_MAX: Final = 16 * 1024 * 1024
-"""The maximum size of one patient's group of batches."""
 LOOK_EVERY_S: Final = 0.5
 """The polling interval for batches that another process has queued."""
 TRY_AGAIN_MS: Final = 2_000
@@ -48,9 +46,9 @@ _LATER: Final = frozenset(
         "transaction.expired",
         "store.full",
         "store.io_error",
-        "records.journal_unusable",
         "receiving.full",
-        "receiving.unusable",
+        "receiving.taken_over",
+        *database_errors.CODES,
     }
 )
 """Transient errors, which are retried."""
@@ -82,36 +80,31 @@ class Recorders:
 
 
 class IngestionPipeline:
-    """Implements `IngestionQueue`. Any process can accept batches, but only the one that holds `lock` records them."""
+    """Implements `IngestionQueue`. Any number of processes can accept and record batches (`ingest.queue.leases`)."""
 
     def __init__(
         self,
         inbox: Inbox,
-        sealing: QueueCipher,
         sorting: BatchSplitter,
         recording: QueueRecorder,
         withdrawing: RecordWithdrawer,
         recorders: Recorders,
-        lock: Path,
     ) -> None:
         self._inbox = inbox
-        self._sealing = sealing
         self._sorting = sorting
         self._recording = recording
         self._withdrawing = withdrawing
         self._recorders = recorders
-        self._lock = lock
-        self._arriving: list[tuple[Row, asyncio.Future[State]]] = []
+        self._leases = inbox.leases
+        self._arriving: list[tuple[Row, asyncio.Future[State | None]]] = []
         self._writing: asyncio.Task[None] | None = None
         self._news = asyncio.Event()
         self._decided = asyncio.Event()
         """Set and replaced whenever a batch is recorded or rejected."""
         self._swept_s = -SWEEP_EVERY_S
         self._throttle = LogThrottle()
-        self._busy: set[bytes] = set()
+        self._busy: set[PatientRef] = set()
         """The patients whose records are in flight."""
-        self._records = False
-        """Whether this process has the lock."""
         self._hindered: tuple[float, str] | None = None
         """The monotonic time and error of the last delay."""
 
@@ -126,11 +119,13 @@ class IngestionPipeline:
             if (known := await self.standing(delivery.key)) is not None:
                 return known
             row = await self._sorting.sort(delivery)
-        kept: asyncio.Future[State] = asyncio.get_running_loop().create_future()
+        kept: asyncio.Future[State | None] = asyncio.get_running_loop().create_future()
         self._arriving.append((row, kept))
         if self._writing is None:
             self._writing = asyncio.create_task(self._write(), name="receiving.write")
-        return _taken(await kept)
+        if (state := await kept) is None:
+            raise Refused("erasure.erased", "the patient")
+        return _taken(state)
 
     async def _write(self) -> None:
         """Commit arriving batches in groups until none is left."""
@@ -167,11 +162,12 @@ class IngestionPipeline:
 
     def hindrance(self, within_s: float) -> str:
         """Describe what has delayed batches in the last `within_s` seconds, as far as this process knows."""
-        if not self._records:
-            return "another process, such as the FHIR endpoint, is recording for this node: check its log"
         if self._hindered is not None and monotonic_s() - self._hindered[0] <= within_s:
             return f"recording was last postponed because of {self._hindered[1]}"
-        return "no errors occurred: the network is slow, or earlier records are ahead in the queue"
+        return (
+            "no errors occurred in this process: the network is slow, earlier records are ahead in the queue, or "
+            "another process is recording them"
+        )
 
     async def find(self, record: bytes) -> AcceptedRecord | None:
         """Return the accepted record with this id, or None."""
@@ -181,9 +177,9 @@ class IngestionPipeline:
         found = self._inbox.record(record)
         if found is None:
             return None
-        identity, stands, state, sealed = found
+        identity, stands, state, parts = found
         taken = AcceptedBatch(b"", (), QueuedBatchStatus.ANCHORED) if state is None else _taken(state)
-        for share in map(self._sealing.share, sealed):
+        for share in map(decode_share, parts):
             for item in share.items:
                 if item.record == record:
                     return AcceptedRecord(identity, stands, taken, item.raw, share.recorder)
@@ -192,17 +188,25 @@ class IngestionPipeline:
     # --- recording ----------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Record pending batches until cancelled, waiting while another process holds the lock."""
-        self._lock.mkdir(mode=0o700, parents=True, exist_ok=True)
+        """Record pending batches until cancelled."""
+        self._leases.is_recording = True
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._renew_leases(), name="receiving.leases")
+                await self._record(group)
+        finally:
+            self._leases.is_recording = False
+            with contextlib.suppress(Refused):  # The leases then expire by themselves.
+                await asyncio.to_thread(self._leases.release_all)
+
+    async def _renew_leases(self) -> None:
         while True:
-            with contextlib.suppress(Refused), folder_lock(self._lock):
-                self._records = True
+            await asyncio.sleep(RENEW_EVERY_S)
+            if self._busy:
                 try:
-                    async with asyncio.TaskGroup() as group:
-                        await self._record(group)
-                finally:
-                    self._records = False
-            await asyncio.sleep(LOOK_EVERY_S)
+                    await asyncio.to_thread(self._leases.renew, set(self._busy))
+                except Refused as refusal:
+                    self._log_delay("receiving.stands_still", refusal)
 
     async def _record(self, group: asyncio.TaskGroup) -> None:
         """Run the recording loop. Errors such as a full disk are logged and retried, so that reads keep working."""
@@ -229,11 +233,11 @@ class IngestionPipeline:
         """Start tasks for patients with pending records, up to AT_ONCE_MAX."""
         room = AT_ONCE_MAX - len(self._busy)
         if room > 0:
-            for person in await asyncio.to_thread(self._inbox.waiting, set(self._busy), room):
+            for person in await asyncio.to_thread(self._leases.available, set(self._busy), room):
                 self._busy.add(person)
                 group.create_task(self._of(person), name="receiving.record")
 
-    async def _of(self, person: bytes) -> None:
+    async def _of(self, person: PatientRef) -> None:
         """Record a patient's next group of batches, postponing it after a transient error."""
         try:
             await self._next(person)
@@ -241,7 +245,7 @@ class IngestionPipeline:
             self._log_delay("receiving.put_off", refusal)
             until_ms = wall_ms() + TRY_AGAIN_MS
             with contextlib.suppress(Refused):
-                await asyncio.to_thread(self._inbox.put_off, person, until_ms)
+                await asyncio.to_thread(self._leases.postpone, person, until_ms)
             # Holding the slot limits the request rate while the network is down.
             await asyncio.sleep(TRY_AGAIN_MS / 1000)
         finally:
@@ -254,16 +258,17 @@ class IngestionPipeline:
         if (unsaid := self._throttle.due((event, refusal.code))) is not None:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=unsaid)
 
-    async def _next(self, person: bytes) -> None:
-        rows = await asyncio.to_thread(self._inbox.shares, person)
-        together = list(_together(rows))
-        if not together:
+    async def _next(self, patient: PatientRef) -> None:
+        group = await asyncio.to_thread(self._inbox.next_group, patient)
+        if group is None:
             return
-        numbers, batch, is_again = [number for number, _, _ in together], together[0][1], True
-        if batch is None:
-            batch, is_again = secrets.token_bytes(BATCH_BYTES), False
-            await asyncio.to_thread(self._inbox.leave, batch, numbers)
-        shares = await asyncio.to_thread(self._as_they_stand, [sealed for _, _, sealed in together])
+        person, numbers, is_again = group.identity, group.numbers, group.id is not None
+        if is_again or group.follows_another:
+            await self._recording.catch_up()
+        batch = group.id or secrets.token_bytes(BATCH_BYTES)
+        if not is_again:
+            await asyncio.to_thread(self._inbox.leave, person, batch, numbers)
+        shares = await asyncio.to_thread(self._as_they_stand, group.parts)
         arrived = RecordingProgress()
         try:
             await self._recording.record(person, batch, shares, arrived, is_again=is_again)
@@ -277,11 +282,11 @@ class IngestionPipeline:
                     return  # The retry will be signed by the institution.
             await self._split_group(person, numbers, shares, arrived, refusal)
 
-    def _as_they_stand(self, sealed: Sequence[bytes]) -> list[Share]:
-        """Decrypt batch parts, and map their target record ids to ledger ids."""
+    def _as_they_stand(self, parts: Sequence[bytes]) -> list[Share]:
+        """Decode batch parts, and map their target record ids to ledger ids."""
         return [
             msgspec.structs.replace(share, items=[item.meaning(self._inbox.stands) for item in share.items])
-            for share in map(self._sealing.share, sealed)
+            for share in map(decode_share, parts)
         ]
 
     async def _split_group(
@@ -302,7 +307,7 @@ class IngestionPipeline:
         whole = sum(1 for items in accumulate(len(one.items) for one in shares) if items <= arrived.items)
         # Split from the end, so that after a crash the remaining group keeps its import numbers.
         for number in reversed(numbers[whole:]):
-            await asyncio.to_thread(self._inbox.leave, secrets.token_bytes(BATCH_BYTES), [number])
+            await asyncio.to_thread(self._inbox.leave, person, secrets.token_bytes(BATCH_BYTES), [number])
         if whole:
             await self._settle(person, numbers[:whole], arrived)
 
@@ -326,16 +331,6 @@ async def _wait_or_poll(news: asyncio.Event) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(LOOK_EVERY_S):
             await news.wait()
-
-
-def _together(rows: Sequence[tuple[int, bytes | None, bytes]]) -> Iterator[tuple[int, bytes | None, bytes]]:
-    """Yield the next group: the one that was already started, or else as many parts as fit."""
-    size = 0
-    for place, row in enumerate(rows):
-        size += len(row[2])
-        if place and (row[1] != rows[0][1] or size > TOGETHER_BYTES_MAX):
-            return
-        yield row
 
 
 def _taken(state: State) -> AcceptedBatch:

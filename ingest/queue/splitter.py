@@ -13,7 +13,7 @@ from typing import Final
 
 from consilium.client.session import new_id
 from consilium.ingest.queue.api import IngestionBatch
-from consilium.ingest.queue.contents import Item, Person, QueueCipher, Share
+from consilium.ingest.queue.contents import Item, Person, Share, decode_person, encode
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
 from consilium.ingest.queue.patients import PatientResolver, ResolvedPatient, address
 from consilium.ingest.readers import reference_names as names
@@ -47,10 +47,9 @@ class _Shares:
 class BatchSplitter:
     """Validates batches and converts them to queue rows."""
 
-    def __init__(self, people: PatientResolver, inbox: Inbox, sealing: QueueCipher) -> None:
+    def __init__(self, people: PatientResolver, inbox: Inbox) -> None:
         self._people = people
         self._inbox = inbox
-        self._sealing = sealing
 
     def sort_at_hand(self, delivery: IngestionBatch) -> Row | None:
         """Split a small batch of new records for known patients, using only local data. Blocks on disk I/O.
@@ -101,13 +100,13 @@ class BatchSplitter:
         with closing(assembly.spool):
             found = await asyncio.to_thread(assembly.settle)
             for chart in found.charts:
-                whose = await self._whose(chart, assembly, known)
+                whose = await self._whose(source, chart, assembly, known)
                 for place in chart.places:
                     if place in assembly.changes:
                         self._take(delivery, assembly, place, whose, shares)
 
     async def _whose(
-        self, chart: Chart, assembly: _Assembled, known: Mapping[str, ResolvedPatient]
+        self, source: str, chart: Chart, assembly: _Assembled, known: Mapping[str, ResolvedPatient]
     ) -> ResolvedPatient:
         person = chart.person
         if person is None and not chart.called:
@@ -119,7 +118,8 @@ class BatchSplitter:
         if not came:
             return assembly.beside[person.places[0]]
         kept = assembly.spool.get(came[-1])
-        return await self._people.met(Person(kept.raw, kept.full_url), before)
+        marks = [self._people.mark(source, name) for name in person.names]
+        return await self._people.met(Person(kept.raw, kept.full_url), before, marks)
 
     def _take(
         self,
@@ -150,13 +150,13 @@ class BatchSplitter:
             if mark not in found:
                 continue
             known, record = found[mark]
-            if not known.sealed:
+            if not known.resource:
                 continue  # The patient's records are already erased.
             change = gone[place]
             *_, kind, identifier = change.reference.split("/")
             url = address(delivery.source, change.reference)
             item = Item(record, kind, None, url, identifier, is_error=change.is_error)
-            shares.add(ResolvedPatient(known.identity, self._sealing.person(known.sealed)), place, item)
+            shares.add(ResolvedPatient(known.identity, decode_person(known.resource)), place, item)
             shares.records[place] = record
 
     def _row(self, delivery: IngestionBatch, shares: _Shares) -> Row:
@@ -166,11 +166,9 @@ class BatchSplitter:
             person = shares.people[identity].person
             ordered = [item for _, item in sorted(items, key=lambda one: one[0])]
             share = Share(delivery.source, person.raw, person.full_url, ordered, recorder)
-            kept.append((identity, self._sealing.seal(share)))
-        people = [
-            QueuedPatient(one.identity, self._sealing.seal(one.person)) for one in shares.people.values()
-        ]
-        return Row(delivery.key, shares.records, kept, people, shares.names)
+            kept.append((identity, encode(share)))
+        people = [QueuedPatient(one.identity, encode(one.person)) for one in shares.people.values()]
+        return Row(delivery.key, shares.records, kept, people, shares.names, has_session=bool(recorder))
 
 
 class _Assembled:

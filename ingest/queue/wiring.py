@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from consilium.client.custody import institutions
@@ -13,11 +12,12 @@ from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.config.loader import Config
 from consilium.contracts.people.identity import CUSTODIAN
+from consilium.database import Database, wallet_folder
+from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest.classification.institution_table import table_of
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue.accounts import Accounts
-from consilium.ingest.queue.contents import QueueCipher
-from consilium.ingest.queue.database import INBOX_FILE
+from consilium.ingest.queue.contents import QueueHasher
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.queue.patients import PatientResolver
 from consilium.ingest.queue.pipeline import IngestionPipeline, Recorders
@@ -26,59 +26,49 @@ from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.runtime.clock import monotonic_s
 
-LOCK_FOLDER: Final = "receiving"
-"""The folder in the node's `data` folder that the recording process locks."""
 KNOWN_S: Final = 60.0
 """How long the list of available custodians is cached."""
 INCOMPLETE_S: Final = 2.0
 """How long it is cached if a custodian is missing: a new patient's key shares go only to those on the list."""
 
 
-@asynccontextmanager
 async def open_pipeline(
-    config: Config, session: Session, custodians: Sequence[RpcClient]
-) -> AsyncIterator[IngestionPipeline]:
-    """Open the ingestion pipeline of the session's institution. Several processes may open it, but only one records.
+    config: Config, database: Database, session: Session, custodians: Sequence[RpcClient]
+) -> IngestionPipeline:
+    """Open the ingestion pipeline of the session's institution. Several processes may share its database.
 
     New patients' sensitive compartments go to `custodians`, or if that is empty to those that the node can reach.
 
     Raises:
-        Refused: `receiving.unusable` or `classification.bad_table`.
+        Refused: `database.*` or `classification.bad_table`.
     """
     section = config.intake
-    inbox = await asyncio.to_thread(Inbox, config.folder / INBOX_FILE, section.waiting_bytes)
-    try:
-        journal = IntakeJournal(config.folder / JOURNAL_FILE)
-        sealing = QueueCipher(session.wallet)
-        folder = config.folder / section.patients_folder if section.patients_folder else None
-        accounts = Accounts(folder, journal)
-        table = table_of(config)
-        withdrawing = RecordWithdrawer(session, inbox, sealing, journal, table)
-        recorders = Recorders()
-        systems = section.record_number_systems
-        yield IngestionPipeline(
+    inbox = await asyncio.to_thread(Inbox, database, section.waiting_bytes)
+    await asyncio.to_thread(wallet_folder.create_folder, config)
+    hasher, table, recorders = QueueHasher(session.wallet), table_of(config), Recorders()
+    systems, folder = section.record_number_systems, wallet_folder.folder_of(config)
+    journal = IntakeJournal(database)
+    accounts = Accounts(folder, ManagedWallets(database), journal)
+    # The recorder's writes succeed only while this process has the patient's lease.
+    fenced_journal = IntakeJournal(database, inbox.leases.require)
+    withdrawing = RecordWithdrawer(session, inbox, hasher, journal, table)
+    return IngestionPipeline(
+        inbox,
+        BatchSplitter(PatientResolver(session, inbox, hasher, accounts, journal, systems), inbox),
+        QueueRecorder(
+            session,
+            Accounts(folder, ManagedWallets(database, inbox.leases.require), fenced_journal),
+            fenced_journal,
             inbox,
-            sealing,
-            BatchSplitter(
-                PatientResolver(session, inbox, sealing, accounts, journal, systems), inbox, sealing
-            ),
-            QueueRecorder(
-                session,
-                accounts,
-                journal,
-                inbox,
-                withdrawing,
-                custodians=_Custodians(session, custodians).answering,
-                recorder=recorders.find,
-                systems=systems,
-                table=table,
-            ),
             withdrawing,
-            recorders,
-            config.data_dir / LOCK_FOLDER,
-        )
-    finally:
-        await asyncio.to_thread(inbox.close)
+            custodians=_Custodians(session, custodians).answering,
+            recorder=recorders.find,
+            systems=systems,
+            table=table,
+        ),
+        withdrawing,
+        recorders,
+    )
 
 
 class _Custodians:

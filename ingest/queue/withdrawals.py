@@ -22,7 +22,7 @@ from consilium.formats.fhir.definitions import TypeDefinition, types
 from consilium.ingest.classification.table import Table, network_table
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.queue.contents import Item, QueueCipher
+from consilium.ingest.queue.contents import Item, QueueHasher
 from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.structure import check_resource
@@ -52,13 +52,13 @@ class RecordWithdrawer:
         self,
         session: Session,
         inbox: Inbox,
-        sealing: QueueCipher,
+        hasher: QueueHasher,
         journal: IntakeJournal,
         table: Table | None,
     ) -> None:
         self._session = session
         self._inbox = inbox
-        self._sealing = sealing
+        self._hasher = hasher
         self._table = table or network_table()
         self._earlier = EarlierClasses(journal, session.wallet)
 
@@ -77,7 +77,7 @@ class RecordWithdrawer:
         """Request the erasure of records that were entered in error or have no such status. Idempotent."""
         named = [item.record for item in gone if item.is_error or withdrawn(item.kind, identity, ()) is None]
         for record in named:
-            order = self._sealing.mark("erasure", record.hex())
+            order = self._hasher.mark("erasure", record.hex())
             try:
                 verdict, _ = await erasure.request(
                     self._session, RECORDED_IN_ERROR, patient=identity, record_ids=[record], identifier=order

@@ -19,7 +19,6 @@ from consilium.contracts.records.tombstones import patient_erased
 from consilium.database.lazy import LazyDatabase
 from consilium.gateway.app import erasure as endpoint
 from consilium.gateway.core.settings import FOLDER as ENDPOINT_FOLDER
-from consilium.ingest.queue import erasure as receiving
 from consilium.node.app.startup import NodeResources
 from consilium.node.consensus.freshness import Freshness
 from consilium.node.consensus.membership import reaches_quorum
@@ -89,6 +88,7 @@ class Institution:
             peers=peers,
             submitter=submitter,
             clear_beside=self._clear,
+            erase_patient=None if parts.wallet is None else self._erase_patient,
             limits=CustodyLimits(
                 config.storage.unanchored_grace_s * 1_000, config.custodian.release_staleness_max_ms
             ),
@@ -181,6 +181,15 @@ class Institution:
             running["local read log committer"] = self._committer.run
         return running
 
+    def _erase_patient(self, patient: bytes) -> None:
+        """Apply a patient's erasure to the database, into which this first moves an earlier release's files."""
+        from consilium.node.app.erasures import (
+            apply_erasure,  # A node starts without the database's libraries.
+        )
+
+        if self.database is not None and self._wallet is not None:
+            apply_erasure(self.database(), self._chain.state, self._wallet.identity, patient)
+
     def _clear(self) -> None:
         """Remove erased patients' data from the stores other than the envelope and share vaults."""
         if self._summaries is not None:
@@ -192,7 +201,6 @@ class Institution:
             def is_erased(patient: bytes) -> bool:
                 return patient_erased(state, patient)
 
-            receiving.clear_erased(self._config.folder, is_erased)
             endpoint.clear_erased(self._config.data_dir / ENDPOINT_FOLDER, self._wallet, is_erased)
 
 

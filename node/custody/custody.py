@@ -69,7 +69,7 @@ class Custody:
     """The node's custody facade. Other components use `vault` and `custodian`, which is None without a wallet.
 
     `key` is this node's key. `clear_beside` removes erased patients' data from other stores, such as emergency
-    summaries.
+    summaries. `erase_patient` applies a whole patient's erasure to the institution's database.
     """
 
     def __init__(
@@ -86,6 +86,7 @@ class Custody:
         metrics: Metrics,
         clock_ms: Callable[[], int],
         freshness: FreshnessCheck,
+        erase_patient: Callable[[bytes], object] | None = None,
     ) -> None:
         chain, anchors = executor.store, AnchorIndex(stores.index)
         institution = None if wallet is None else wallet.identity
@@ -102,6 +103,7 @@ class Custody:
             submitter=submitter,
             forget_share=opened.forget,
             clear_beside=clear_beside,
+            erase_patient=erase_patient,
         )
         self._replicator = Replicator(
             institution=institution,

@@ -45,8 +45,6 @@ IDLE_ROUNDS: Final = 300
 """The number of rounds between scrubs of data that was deleted without an erasure order."""
 WAITING: Final = (
     "patients.directory_unusable",
-    "receiving.full",
-    "receiving.unusable",
     "vault.unavailable",
     *sorted(database_errors.CODES),
 )
@@ -73,6 +71,7 @@ class Eraser:
 
     `institution` is None for an observer, and nothing is attested without a `submitter`. `forget_share` evicts a
     share from memory. `clear_beside` removes erased patients' data from other stores, such as emergency summaries.
+    `erase_patient` applies a whole patient's erasure to the institution's database.
     """
 
     def __init__(
@@ -87,6 +86,7 @@ class Eraser:
         submitter: OperationSubmitter | None = None,
         forget_share: Callable[[bytes, int], None] = lambda compartment, epoch: None,
         clear_beside: Callable[[], object] = lambda: None,
+        erase_patient: Callable[[bytes], object] | None = None,
     ) -> None:
         self._institution = institution
         self._chain = chain
@@ -97,6 +97,7 @@ class Eraser:
         self._submitter = submitter
         self._forget_share = forget_share
         self._clear_beside = clear_beside
+        self._erase_patient = erase_patient
         self._erased, self._scrubbed = 1, 0
         """Counters of erasures and of scrubbed erasures. They start unequal, in case a crash interrupted a scrub."""
         self._rounds = 0
@@ -116,7 +117,11 @@ class Eraser:
         count = self.destroy(digests)
         shares = self._erase_shares(told)
         erasure = ERASURES.get(self._chain.state, told.erasure)
-        if erasure is not None and self._institution in erasure.missing:
+        # The database may know a patient for whom this institution holds no record and owes no attestation.
+        concerns_database = (
+            self._erase_patient is not None and told.records is None and told.compartment is None
+        )
+        if erasure is not None and (self._institution in erasure.missing or concerns_database):
             self._owed.add(told.erasure)
         _log.info("vault.erased", erasure=told.erasure.hex(), envelopes=count, shares=shares)
 
@@ -232,6 +237,7 @@ class Eraser:
         if not owed and erased == self._scrubbed and self._rounds % IDLE_ROUNDS:
             return []  # Data that was only replaced or garbage-collected can wait.
         self._clear_beside()
+        self._erase_patients(owed)
         clean = self._shares.scrub()  # Scrub shares first, because a remote vault may be unavailable.
         if not self._vault.scrub() or not clean:
             return []
@@ -239,6 +245,12 @@ class Eraser:
         done = [one for one in owed if not self._is_missing(one)]
         self._owed.strike(done)
         return [one for one in owed if one not in done]
+
+    def _erase_patients(self, erasures: Sequence[bytes]) -> None:
+        for known in (ERASURES.get(self._chain.state, one) for one in erasures):
+            is_whole = known is not None and known.records is None and known.compartment is None
+            if known is not None and is_whole and self._erase_patient is not None:
+                self._erase_patient(known.patient)
 
     def _is_missing(self, erasure: bytes) -> bool:
         known = ERASURES.get(self._chain.state, erasure)

@@ -30,7 +30,7 @@ import aiohttp
 from consilium.client import wallet as wallets
 from consilium.client.operations.charts import charts
 from consilium.client.operations.consent import consent
-from consilium.ingest.intake import PASSPHRASE_FILE
+from consilium.database.wallet_folder import PASSPHRASE_FILE
 from consilium.runtime.files import read_secret
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle

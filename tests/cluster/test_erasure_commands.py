@@ -18,6 +18,10 @@ from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import LOCAL_COST
+from consilium.config.institution_wallet import open_wallet
+from consilium.config.layout import node_config
+from consilium.database import open_database
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 
@@ -123,9 +127,12 @@ async def test_who_is_who_is_destroyed_when_the_whole_patient_is_erased_and_not_
         ada = imported["patient"]
         (wallet,) = patients.glob("*.wallet")
         person = wallet.stem.partition("-")[2]
-        journal = folder / "intake.sqlite"
         mapping = [person.encode(), bytes.fromhex(ada), hashlib.sha256(bundle.read_bytes()).digest()]
-        assert all(one in journal.read_bytes() for one in mapping)
+
+        def is_known() -> bool:
+            config = node_config(folder)
+            with open_database(config, open_wallet(config)) as database:
+                return IntakeJournal(database).known(bytes.fromhex(ada)) is not None
 
         unlink = ("erasure", "unlink", *node, "--patient", ada, "--patients", str(patients))
         assert (await run(*unlink, status=1))["error"]["code"] == "erasure.mapping_needed"
@@ -134,17 +141,17 @@ async def test_who_is_who_is_destroyed_when_the_whole_patient_is_erased_and_not_
         await run("erasure", "request", *sign, *one)
         await cluster.commit(0)
         assert (await run(*unlink, status=1))["error"]["code"] == "erasure.mapping_needed"
-        assert all(one in journal.read_bytes() for one in mapping)
+        assert is_known()
 
         erased = await run("erasure", "request", *sign, "--basis", "consent-withdrawn")
         async with asyncio.timeout(TIMEOUT_S):
             while not (await run("erasure", "status", erased["erasure"], *node))["complete"]:
                 await cluster.commit(0)
+        assert not is_known()  # The node erased her before it attested.
         done = await run(*unlink)
         assert done == {"patient": ada, "person": True, "imports": 1, "wallet": str(wallet)}
         assert list(patients.iterdir()) == []
-        assert sorted(one.name for one in folder.glob("intake*")) == [journal.name]
-        raw = journal.read_bytes()
+        raw = b"".join(one.read_bytes() for one in (folder / "database").iterdir())
         assert not [one for one in mapping if one in raw]
         for file in folder.rglob("*"):  # nor does anything else of the node know the person
             assert not file.is_file() or person.encode() not in file.read_bytes()

@@ -13,6 +13,7 @@ from typing import Any
 
 import aiohttp
 
+from consilium.appkit.cli.patient_lists import patients_in
 from consilium.config.simulated_clock import clock_environment
 from consilium.runtime.net.ports import Reservation
 from consilium.testkit.local_cluster import LocalCluster
@@ -121,8 +122,9 @@ async def charts(desk: Desk) -> list[dict[str, Any]]:
     """All that patients read of what the hospital's node recorded, but what says that it never was."""
     folder = Path(desk.node(0)) / "patients"
     found = []
-    for wallet in folder.glob("*.wallet"):
-        patient, out = wallet.name.partition("-")[0], desk.folder / wallet.stem
+    for account in await asyncio.to_thread(patients_in, folder):
+        patient = account.hex()
+        wallet, out = folder / patient, desk.folder / patient
         who = (
             "--wallet",
             str(wallet),

@@ -13,8 +13,10 @@ import hl7
 from hl7.mllp import open_hl7_connection
 
 from consilium import sdk
+from consilium.appkit.cli.inputs import open_wallet
+from consilium.appkit.cli.patient_lists import patients_in
 from consilium.client.rpc import NOW
-from consilium.client.wallet import Wallet, load
+from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.gateway.subscriptions import requests, topics
 from consilium.ledger.receipt import verify_receipt
@@ -30,8 +32,8 @@ RECORDED_S = 60.0
 
 def wallet_in(folder: Path) -> Wallet:
     """The only one there."""
-    (kept,) = folder.glob("*.wallet")
-    return load(kept, (folder / "passphrase").read_text().strip())
+    (account,) = patients_in(folder)
+    return open_wallet(folder / account.hex(), None)
 
 
 async def recorded(cluster: LocalCluster, patient: bytes, after: str | None = None) -> float:

@@ -165,11 +165,11 @@ async def test_files_that_were_imported_before_a_refusal_are_named(
         SimpleNamespace(path=Path(name), release=lambda: None)
         for name in ("good.json", "bad.json", "later.json")
     ]
-    node: Any = SimpleNamespace(institution=lambda: wallet, config=None, connect=nobody)
+    node: Any = SimpleNamespace(config=None, connect=nobody)
     nothing: Any = None
     for as_json in (True, False):
         with pytest.raises(typer.Exit) as ended, reporting(as_json) as report:
-            await import_run.import_files(report, node, nothing, files, [], False)
+            await import_run.import_files(report, node, wallet, nothing, nothing, files, [], False)
         assert ended.value.exit_code == 1
         told = capsys.readouterr()
         if as_json:
@@ -200,12 +200,12 @@ async def test_what_was_imported_before_stops_no_other_file(
 
     monkeypatch.setattr(import_run, "Intake", Intake)
     monkeypatch.setattr(import_run, "custodians", no_custodians)
-    node: Any = SimpleNamespace(institution=lambda: wallet, config=None, connect=nobody)
+    node: Any = SimpleNamespace(config=None, connect=nobody)
 
     async def take(*names: str) -> list[str]:
         files: Any = [SimpleNamespace(path=Path(name), release=lambda: None) for name in names]
         nothing: Any = None
-        taken = await import_run.import_files(Report(False), node, nothing, files, [], False)
+        taken = await import_run.import_files(Report(False), node, wallet, nothing, nothing, files, [], False)
         return [one.path.name for one in taken]
 
     assert await take("old-1.json", "new.json", "old-2.json") == ["new.json"]

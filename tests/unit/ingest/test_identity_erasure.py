@@ -1,27 +1,31 @@
-"""Destroying who is who: the journal's notes, the wallet's file, and nobody else's."""
+"""An erasure removes a patient from the database and deletes their wallet file, and nobody else's."""
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
+from consilium.appkit import plugins
 from consilium.client.wallet import Cost
-from consilium.ingest.identity_erasure import IdentityErasureResult, destroy_mapping
+from consilium.contracts.records.tombstones import Tombstone, Tombstones
+from consilium.ingest.identity_erasure import IdentityErasureResult, apply_erasure, destroy_mapping
 from consilium.ingest.intake import FolderAccounts
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ingest.queue.inbox import Inbox
 from consilium.ingest.validation.bundle import PatientKey
 from consilium.ledger.errors import Refused
+from tests.unit.ingest.journals import rows_about
 
 ADA, BOB = PatientKey("ab" * 32), PatientKey("cd" * 32)
 CHEAP = Cost(passes=1, memory_bytes=8 * 1024)
+NOTHING = IdentityErasureResult(person=False, imports=0, wallet=None)
+INSTITUTION = b"i" * 16
 
 
 @pytest.fixture
-def kept(tmp_path: Path) -> dict[PatientKey, bytes]:
-    """Two patients whose wallets and imports an institution keeps: by person, the account."""
+def kept(database, tmp_path):
+    """Return the accounts of two patients whose wallets are files in a user's own folder."""
     accounts = FolderAccounts(tmp_path, "a sentence of several words", CHEAP)
-    journal = IntakeJournal(tmp_path / JOURNAL_FILE)
+    journal = IntakeJournal(database)
     found = {}
     for person in (ADA, BOB):
         found[person] = accounts.patient(person).identity
@@ -30,42 +34,51 @@ def kept(tmp_path: Path) -> dict[PatientKey, bytes]:
     return found
 
 
-def everything(folder: Path) -> bytes:
-    return b"".join(path.name.encode() + path.read_bytes() for path in folder.iterdir())
+def stones(*spared):
+    return Tombstones([Tombstone(bytes(16), 0, 0, list(authors)) for authors in spared])
 
 
-def test_nothing_tells_whose_it_was(tmp_path: Path, kept: dict[PatientKey, bytes]) -> None:
-    assert ADA.encode() in everything(tmp_path)
+@pytest.mark.parametrize("is_first_release", [False, True])
+def test_unlinking_reports_and_finishes_what_the_node_erased(database, tmp_path, kept, is_first_release):
     (wallet,) = tmp_path.glob(f"{kept[ADA].hex()}-*.wallet")
-    done = destroy_mapping(tmp_path, kept[ADA], tmp_path)
+    (other,) = tmp_path.glob(f"{kept[BOB].hex()}-*.wallet")
+    if is_first_release:
+        wallet, other = wallet.rename(tmp_path / f"{ADA}.wallet"), other.rename(tmp_path / f"{BOB}.wallet")
+    apply_erasure(database, plugins.schemas(), INSTITUTION, kept[ADA], stones([]))
+    assert rows_about(database, kept[ADA]) == set()
+    assert wallet.exists()
+
+    done = destroy_mapping(database, plugins.schemas(), kept[ADA], tmp_path)
     assert done == IdentityErasureResult(person=True, imports=1, wallet=wallet)
-    left = everything(tmp_path)
-    assert ADA.encode() not in left
-    assert kept[ADA] not in left
-    assert BOB.encode() in left
-    assert IntakeJournal(tmp_path / JOURNAL_FILE).person(kept[BOB]) == BOB
-    assert destroy_mapping(tmp_path, kept[ADA], tmp_path) == IdentityErasureResult(
-        person=False, imports=0, wallet=None
-    )
+    assert list(tmp_path.glob("*.wallet")) == [other]
+    assert IntakeJournal(database).person(kept[BOB]) == BOB
+    assert destroy_mapping(database, plugins.schemas(), kept[ADA], tmp_path) == NOTHING
 
 
-def test_a_wallet_of_another_folder_stays(tmp_path: Path, kept: dict[PatientKey, bytes]) -> None:
-    assert destroy_mapping(tmp_path, kept[ADA]).wallet is None
+def test_a_legal_hold_stops_ingestion_and_keeps_the_patient_until_a_later_erasure(database, kept):
+    apply_erasure(database, plugins.schemas(), INSTITUTION, kept[ADA], stones([INSTITUTION]))
+    assert IntakeJournal(database).person(kept[ADA]) == ADA
+    assert Inbox(database, 1).is_erased(kept[ADA], ())
+    apply_erasure(database, plugins.schemas(), INSTITUTION, kept[ADA], stones([INSTITUTION], [b"o" * 16]))
+    assert database.keys.of_patient(database.patient_ref(kept[ADA])) is None
+
+
+def test_a_wallet_in_a_folder_that_was_not_named_stays(database, tmp_path, kept):
+    assert destroy_mapping(database, plugins.schemas(), kept[ADA]).wallet is None
     assert list(tmp_path.glob(f"{kept[ADA].hex()}-*.wallet"))
 
 
-def test_what_cannot_be_removed_is_still_known(tmp_path: Path, kept: dict[PatientKey, bytes]) -> None:
-    """Else nobody would know which file it was."""
+def test_a_file_that_cannot_be_removed_is_found_again(database, tmp_path, kept):
     (wallet,) = tmp_path.glob(f"{kept[ADA].hex()}-*.wallet")
     wallet.unlink()
+    wallet = tmp_path / f"{ADA}.wallet"
     wallet.mkdir()
     with pytest.raises(Refused, match=r"wallet\.unwritable"):
-        destroy_mapping(tmp_path, kept[ADA], tmp_path)
-    assert IntakeJournal(tmp_path / JOURNAL_FILE).person(kept[ADA]) == ADA
+        destroy_mapping(database, plugins.schemas(), kept[ADA], tmp_path)
+    wallet.rmdir()
+    wallet.touch()
+    assert destroy_mapping(database, plugins.schemas(), kept[ADA], tmp_path).wallet == wallet
 
 
-def test_where_nothing_was_imported_nothing_is_made(tmp_path: Path) -> None:
-    assert destroy_mapping(tmp_path, bytes(16), tmp_path) == IdentityErasureResult(
-        person=False, imports=0, wallet=None
-    )
-    assert list(tmp_path.iterdir()) == []
+def test_an_unknown_account_erases_nothing(database, tmp_path):
+    assert destroy_mapping(database, plugins.schemas(), bytes(16), tmp_path / "absent") == NOTHING

@@ -25,6 +25,7 @@ from consilium.runtime import files
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_bundle
+from tests.unit.ingest.journals import journal_at
 
 KEY = PatientKey("ab" * 32)
 OTHER = PatientKey("cd" * 32)
@@ -178,7 +179,7 @@ def _intake(care: MemoryNetwork, folder: Path, wallet: Wallet | None = None, by:
         care.rpc.service.genesis,
         care.harness.wallets[by],
         Account(theirs),
-        IntakeJournal(folder / f"journal-{by}"),
+        journal_at(folder / f"journal-{by}"),
         word=OperatorChoice(theirs.identity),
     )
 
@@ -355,7 +356,7 @@ async def test_a_second_hospital_with_a_validator_adds_to_the_chart(
             care.rpc.service.genesis,
             care.harness.wallets[by],
             ada,
-            IntakeJournal(tmp_path / f"journal-{by}"),
+            journal_at(tmp_path / f"journal-{by}"),
         )
         taken = await one.take(file)
         assert taken.imported.patient == ada.wallet.identity
@@ -371,8 +372,8 @@ async def test_without_a_validator_the_envelopes_would_reach_nobody(
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
     rpc: Any = care.rpc
     genesis = care.rpc.service.genesis
-    await intake.Intake(rpc, genesis, care.harness.wallets[0], ada, IntakeJournal(tmp_path / "a")).take(file)
-    stranger = intake.Intake(rpc, genesis, Wallet.create("x"), ada, IntakeJournal(tmp_path / "b"))
+    await intake.Intake(rpc, genesis, care.harness.wallets[0], ada, journal_at(tmp_path / "a")).take(file)
+    stranger = intake.Intake(rpc, genesis, Wallet.create("x"), ada, journal_at(tmp_path / "b"))
     with pytest.raises(Refused, match=r"records\.other_custodian"):
         await stranger.take(file)
 
@@ -389,7 +390,7 @@ async def test_who_knows_the_id_alone_delivers_and_is_told_how_readers_see_it(
         care.rpc.service.genesis,
         care.harness.wallets[0],
         intake.ExternalAccount(ada.identity),
-        IntakeJournal(tmp_path / "laboratory"),
+        journal_at(tmp_path / "laboratory"),
         word=OperatorChoice(ada.identity),
     )
     file = _checked(tmp_path, "b.json", generate_labelled(3).raw)

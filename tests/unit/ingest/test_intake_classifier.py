@@ -16,10 +16,11 @@ from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.classification.table import extended_table
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.matching.earlier_records import EarlierClasses
-from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.tables import SCHEMA
 from consilium.ingest.validation.bundle import Bundle, parse_bundle
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network, later, network, staff
+from tests.unit.ingest.journals import journal_at, plaintext_in
 
 LOCAL = "https://hospital.example/codes"
 PETRA, PAULA = b"petra's account.", b"paula's account."
@@ -84,7 +85,7 @@ async def names(classing: ImportClassifier, patient: bytes, given: Bundle) -> li
 async def test_a_result_has_the_class_of_an_order_that_was_imported_earlier(
     care: MemoryNetwork, tmp_path: Path
 ) -> None:
-    journal = IntakeJournal(tmp_path / "journal")
+    journal = journal_at(tmp_path / "journal")
     first = bundle(order("75622-1", "hiv-7"), order("718-7", "blood-7"))
     prepared = await ImportClassifier(care.north, journal).prepare(first, PETRA)
     await ImportClassifier(care.north, journal).note(first, PETRA, prepared)
@@ -97,25 +98,25 @@ async def test_a_result_has_the_class_of_an_order_that_was_imported_earlier(
     assert await names(again, PETRA, second) == [("hiv",), ("hiv",), ("general",)]
     # Another patient's order may have the same name in another system's export.
     assert await names(again, PAULA, second) == [("general",)] * 3
-    journal.forget(PETRA)
+    journal.database.erase(PETRA, [SCHEMA])
     assert await names(again, PETRA, second) == [("general",)] * 3
 
 
 def test_the_journal_tells_nobody_else_what_it_marks(tmp_path: Path) -> None:
-    journal = IntakeJournal(tmp_path / "journal")
+    journal = journal_at(tmp_path / "journal")
     mine, other = (Wallet.create(name, "institution") for name in ("mine", "other"))
     EarlierClasses(journal, mine).note(PETRA, {"Encounter/1": (0, 3, 6)})
     assert EarlierClasses(journal, mine).known(PETRA, ["Encounter/1", "Encounter/2"]) == {
         "Encounter/1": (3, 6)
     }
     assert EarlierClasses(journal, other).known(PETRA, ["Encounter/1"]) == {}
-    assert b"Encounter" not in (tmp_path / "journal").read_bytes()
+    assert plaintext_in(journal.database, [b"Encounter"]) == []
 
 
 async def test_a_part_2_credential_makes_all_that_its_holder_writes_about_substance_use(
     tmp_path: Path,
 ) -> None:
-    journal = IntakeJournal(tmp_path / "journal")
+    journal = journal_at(tmp_path / "journal")
     async with network() as care:
         lee = await staff(care.south, "lee")
         given = bundle(observation(performer=[{"reference": "Practitioner/lee"}]), _practitioner("lee", lee))
@@ -141,7 +142,7 @@ def _practitioner(identifier: str, who: Wallet) -> dict:
 
 async def test_the_institutions_table_counts(care: MemoryNetwork, tmp_path: Path) -> None:
     own = extended_table(json.dumps({"version": 1, "codes": {LOCAL: {"genetics": ["X1"]}}}).encode())
-    classing = ImportClassifier(care.north, IntakeJournal(tmp_path / "journal"), own)
+    classing = ImportClassifier(care.north, journal_at(tmp_path / "journal"), own)
     assert await names(classing, PETRA, bundle(observation())) == [("genetics",)]
 
 

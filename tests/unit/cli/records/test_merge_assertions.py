@@ -10,9 +10,10 @@ import pytest
 
 from consilium.appkit.cli.output import Report
 from consilium.cli.records import merge_assertions
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
+from consilium.ingest.matching.journal import KnownPerson
 from consilium.ingest.readers.input_files import Reader
 from consilium.ingest.validation.patient_identifiers import says_who
+from tests.unit.ingest.journals import journal_at
 from tests.unit.ingest.readers.hl7v2.messages import message, segment
 
 MINE, THEIRS = b"m" * 16, b"t" * 16
@@ -30,14 +31,19 @@ def told(folder: Path, event: str, capsys, *known: bytes, patients: Path | None 
             says_who({"identifier": [identifier]}).keys,
             says_who({"identifier": [identifier]}).all,
         )
-        IntakeJournal(folder / JOURNAL_FILE).note_known(KnownPerson(account, key, numbers))
+        journal_at(folder / "journal").note_known(KnownPerson(account, key, numbers))
     node = SimpleNamespace(
         config=SimpleNamespace(folder=folder, intake=SimpleNamespace(record_number_systems=()))
     )
     reader = Reader()
     try:
         found = merge_assertions.report_assertions(
-            Report(as_json=False), node, "demo/node-0", patients, reader.read([path])
+            Report(as_json=False),
+            node,
+            journal_at(folder / "journal"),
+            "demo/node-0",
+            patients,
+            reader.read([path]),
         )
     finally:
         reader.close()

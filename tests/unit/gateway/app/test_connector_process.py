@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -13,8 +13,8 @@ import pytest
 
 from consilium.client.operations.consent import preferences
 from consilium.client.operations.network.history import records_of
-from consilium.client.wallet import load
-from consilium.config.loader import load_config
+from consilium.database import open_database
+from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.app import connector_process as command
 from consilium.gateway.app.connector_process import OptOutCheck
 from consilium.gateway.connector import submission
@@ -22,14 +22,15 @@ from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.status import statuses
 from consilium.gateway.connector.sync_loop import SyncLoop
 from consilium.gateway.connector.wiring import open_connector
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue import pipeline, wiring as receiving
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.queue.recorder import QueueRecorder
 from consilium.ledger.errors import Refused
-from consilium.runtime.locks import folder_lock
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
+from tests.databases import institution_config
 from tests.hospital_server import Hospital, running
+from tests.unit.ingest.journals import journal_at
 
 pytestmark = pytest.mark.integration
 
@@ -77,18 +78,27 @@ TOLD = (
 
 
 @asynccontextmanager
-async def following(folder: Path) -> AsyncIterator[tuple[MemoryNetwork, Hospital, SyncLoop]]:
-    (folder / "consilium.toml").write_text("")
-    config = load_config(folder / "consilium.toml", {})
-    config.data_dir.mkdir(exist_ok=True)
-    async with empty_network() as care, running(Hospital()) as hospital:
-        opted_out = OptOutCheck(care.north, IntakeJournal(folder / JOURNAL_FILE), [])
-        async with receiving.open_pipeline(config, care.north, ()) as inbox, background_recording(inbox):
-            source = Source(url=hospital.base)
-            async with open_connector(
-                source, inbox, config.data_dir, bytes(32), opted_out, is_once=True
-            ) as rounds:
-                yield care, hospital, rounds
+async def following(
+    folder: Path, records: bool = True
+) -> AsyncIterator[tuple[MemoryNetwork, Hospital, SyncLoop]]:
+    config = institution_config(folder)
+    async with empty_network() as care, running(Hospital()) as hospital, AsyncExitStack() as stack:
+        database = stack.enter_context(open_database(config, care.north.wallet))
+        opted_out = OptOutCheck(care.north, IntakeJournal(database), [])
+        inbox = await receiving.open_pipeline(config, database, care.north, ())
+        if records:
+            await stack.enter_async_context(background_recording(inbox))
+        source = Source(url=hospital.base)
+        async with open_connector(source, inbox, database, bytes(32), opted_out, is_once=True) as rounds:
+            yield care, hospital, rounds
+
+
+def database_in(folder: Path, care: MemoryNetwork):
+    return open_database(institution_config(folder), care.north.wallet)
+
+
+def accounts_in(folder: Path, care: MemoryNetwork) -> list[bytes]:
+    return list(ManagedWallets(database_in(folder, care)).accounts())
 
 
 async def test_a_patient_comes_and_opts_out(tmp_path: Path) -> None:
@@ -97,8 +107,8 @@ async def test_a_patient_comes_and_opts_out(tmp_path: Path) -> None:
         hospital.put(pulse("one", 61))
         assert await rounds.once() == 2
         await rounds.settle()
-        (path,) = (tmp_path / "patients").glob("*.wallet")
-        ada = load(path, (tmp_path / "patients" / "passphrase").read_text().strip())
+        (account,) = accounts_in(tmp_path, care)
+        ada, _ = ManagedWallets(database_in(tmp_path, care)).of_account(account).open(str)
         assert len(await records_of(care.north.rpc, ada.identity)) == 2
 
         await preferences.set_preferences(care.session(ada), opt_out=True)
@@ -131,8 +141,8 @@ async def test_two_patients_are_merged(tmp_path: Path) -> None:
         assert await rounds.once() == 2
         await rounds.settle()
         await care.tick()
-        charts = [one.name.partition("-")[0] for one in (tmp_path / "patients").glob("*.wallet")]
-        lines = [await records_of(care.north.rpc, bytes.fromhex(one)) for one in charts]
+        charts = accounts_in(tmp_path, care)
+        lines = [await records_of(care.north.rpc, one) for one in charts]
         # The one has herself and the record; the other two versions of himself, the record, and that it never was his.
         assert sorted(map(len, lines)) == [2, 4]
 
@@ -143,8 +153,8 @@ async def test_what_belongs_to_records_comes_with_them(tmp_path: Path) -> None:
             hospital.put(one)
         assert await rounds.once() == 4
         await rounds.settle()
-        (path,) = (tmp_path / "patients").glob("*.wallet")
-        lines = await records_of(care.north.rpc, bytes.fromhex(path.name.partition("-")[0]))
+        (account,) = accounts_in(tmp_path, care)
+        lines = await records_of(care.north.rpc, account)
         assert len(lines) == len(TOLD)
 
 
@@ -165,27 +175,24 @@ async def test_what_is_put_off_again_and_again_is_named_and_not_lost(
                 await asyncio.wait_for(rounds.settle(), 10)
         assert "Observation 1, Patient 1" in caught.value.detail
         assert "vault.unavailable: silent" in caught.value.detail
-        assert statuses(tmp_path / "data")[0]["trouble"]["detail"] == caught.value.detail
+        assert statuses(database_in(tmp_path, care))[0]["trouble"]["detail"] == caught.value.detail
 
         assert await rounds.once() == 0
         await rounds.settle()
-        (path,) = (tmp_path / "patients").glob("*.wallet")
-        assert len(await records_of(care.north.rpc, bytes.fromhex(path.name.partition("-")[0]))) == 2
-        assert statuses(tmp_path / "data")[0]["trouble"] is None
+        (account,) = accounts_in(tmp_path, care)
+        assert len(await records_of(care.north.rpc, account)) == 2
+        assert statuses(database_in(tmp_path, care))[0]["trouble"] is None
 
 
-async def test_where_another_process_records_its_log_is_named(
+async def test_a_stall_without_errors_mentions_other_processes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(submission, "UNDECIDED_MAX_S", 0.1)
-    lock = tmp_path / "data" / receiving.LOCK_FOLDER
-    lock.mkdir(parents=True)
-    with folder_lock(lock):
-        async with asyncio.timeout(WITHIN_S), following(tmp_path) as (_, hospital, rounds):
-            hospital.put(ADA)
-            await rounds.once()
-            with pytest.raises(Refused) as caught:
-                await asyncio.wait_for(rounds.settle(), 10)
+    async with asyncio.timeout(WITHIN_S), following(tmp_path, records=False) as (_, hospital, rounds):
+        hospital.put(ADA)
+        await rounds.once()
+        with pytest.raises(Refused) as caught:
+            await asyncio.wait_for(rounds.settle(), 10)
     assert "another process" in caught.value.detail
 
 
@@ -210,4 +217,4 @@ def test_a_signal_ends_following_in_order_and_a_single_round_as_interrupted(
 )
 async def test_what_is_no_patient_did_not_opt_out(tmp_path: Path, said: dict[str, object]) -> None:
     async with empty_network() as care:
-        assert not await OptOutCheck(care.north, IntakeJournal(tmp_path / JOURNAL_FILE), [])(said)
+        assert not await OptOutCheck(care.north, journal_at(tmp_path / "journal"), [])(said)

@@ -38,14 +38,14 @@ async def answer(port: int, text: str, tls: ssl.SSLContext | None = None) -> byt
         writer.close()
 
 
-async def test_senders_show_their_certificate(tmp_path):
+async def test_senders_show_their_certificate(tmp_path, database):
     chain, key = self_signed(tmp_path)
     keys = f'tls_certificate = "{chain}"\ntls_key = "{key}"\nmllp_clients = "{chain}"'
     stranger = ssl.create_default_context(cafile=chain)
     known = ssl.create_default_context(cafile=chain)
     known.load_cert_chain(chain, key)
     road = FakeRoad()
-    async with running_mllp_listener(configured(tmp_path, keys), INSTITUTION, road) as listener:
+    async with running_mllp_listener(configured(tmp_path, keys), database, INSTITUTION, road) as listener:
         with contextlib.suppress(OSError):
             assert await answer(listener.port, result(), stranger) == b""
         assert not road.deliveries
@@ -53,10 +53,10 @@ async def test_senders_show_their_certificate(tmp_path):
     assert road.one("Observation")
 
 
-async def test_a_merge_is_told_to_the_operator(tmp_path):
+async def test_a_merge_is_told_to_the_operator(tmp_path, database):
     merge = message("ADT^A40^ADT_A39", "MRG|4712^^^KH&1.2.276.0.99999.1&ISO^MR")
     with capture_logs() as said:
-        async with running_mllp_listener(configured(tmp_path), INSTITUTION, FakeRoad()) as listener:
+        async with running_mllp_listener(configured(tmp_path), database, INSTITUTION, FakeRoad()) as listener:
             assert b"MSA|AA|1" in await answer(listener.port, merge)
     (told,) = [one for one in said if one["event"] == "mllp.two_patients"]
     assert told["says"] == "reports that two patients are the same person"

@@ -15,7 +15,7 @@ import pytest
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import load_config
 from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar
-from consilium.ingest.queue.inbox import Inbox
+from consilium.ingest.queue.leases import Leases
 from consilium.runtime.threads import ComponentExecutor
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
@@ -51,11 +51,11 @@ async def test_records_are_recorded_in_threads_that_no_request_waits_for(
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ComponentExecutor())
 
-    def waiting(self: Inbox, busy: set[bytes], room: int) -> list[bytes]:
+    def waiting(self: Leases, busy: set[bytes], room: int) -> list[bytes]:
         loop.call_soon_threadsafe(looked.put_nowait, threading.current_thread().name)
         return []
 
-    monkeypatch.setattr(Inbox, "waiting", waiting)
+    monkeypatch.setattr(Leases, "available", waiting)
     async with asyncio.timeout(WITHIN_S), empty_network() as care:
         own, other = Called(care), Called(care, "http://other")
         wallet = InstitutionWallet(config, care.north.wallet, [])

@@ -6,7 +6,6 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -90,12 +89,18 @@ async def hospital() -> AsyncIterator[Hospital]:
 
 
 @pytest.fixture
+def database_url() -> str:
+    """Select SQLite for the slow protocol tests. test_state_store.py runs on both engines."""
+    return ""
+
+
+@pytest.fixture
 def road() -> KeepingRoad:
     return KeepingRoad()
 
 
 @pytest.fixture
-def follow(hospital: Hospital, road: KeepingRoad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def follow(hospital: Hospital, road: KeepingRoad, database, monkeypatch: pytest.MonkeyPatch):
     """Opens following anew each time, as a process that begins: `async with follow() as rounds`."""
     monkeypatch.setattr(http_client, "BACKOFF", http_client.BACKOFF._replace(first_s=0.01))
 
@@ -109,7 +114,7 @@ def follow(hospital: Hospital, road: KeepingRoad, tmp_path: Path, monkeypatch: p
             return patient["id"] in on_ledger
 
         async with open_connector(
-            source, road, tmp_path, SECRET, opted_out, is_once=True, is_confirmed=is_confirmed
+            source, road, database, SECRET, opted_out, is_once=True, is_confirmed=is_confirmed
         ) as rounds:
             async with asyncio.timeout(20):
                 yield rounds

@@ -16,9 +16,9 @@ from tests.unit.gateway.mllp.road import FakeRoad
 class Desk:
     """Hands messages over, and reads the answers."""
 
-    def __init__(self, folder) -> None:
+    def __init__(self, database) -> None:
         self.road = FakeRoad()
-        self.standing = ActiveRecordStore(folder / "messages.sqlite")
+        self.standing = ActiveRecordStore(database)
         self.claims = []
         clock = itertools.count(1_750_000_000_000, 1_000)
         self.taking = MessageHandler(
@@ -36,7 +36,5 @@ class Desk:
 
 
 @pytest.fixture
-def desk(tmp_path):
-    made = Desk(tmp_path)
-    yield made
-    made.standing.close()
+def desk(database):
+    return Desk(database)

@@ -47,7 +47,7 @@ async def test_what_was_taken_back_by_who_was_killed_can_be_said_again(desk, mon
     wrong = result(number=2).replace("|||F", "|||W")
     await desk.send(result())
     with monkeypatch.context() as killed:
-        killed.setattr(desk.standing, "finish", lambda delivery: 1 / 0)  # once the road has it
+        killed.setattr(desk.standing, "finish", lambda *_: 1 / 0)  # once the road has it
         with pytest.raises(ZeroDivisionError):
             await desk.answer(wrong)
     await desk.send(wrong, result(number=3))

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from consilium.config.loader import load_config
+from consilium.database import open_database
 from consilium.gateway.charts.assembly import ORIGIN, ChartRecord
 from consilium.gateway.smart import scopes
 from consilium.gateway.writes import incoming, routes
@@ -57,7 +58,8 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
     path.write_text("")
     config = load_config(path, {})
     config.data_dir.mkdir()
-    async with empty_network() as care, wiring.open_pipeline(config, care.north, ()) as road:
+    async with empty_network() as care:
+        road = await wiring.open_pipeline(config, open_database(config, care.north.wallet), care.north, ())
         await care.admit_petra()
         patient = care.petra.identity
         charts = FakeCharts([chart_of(patient=patient)])

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
-from pathlib import Path
 
 import pytest
 
+from consilium.appkit import plugins
 from consilium.ingest.matching.journal import (
     Confirmation,
     IntakeJournal,
@@ -15,9 +15,11 @@ from consilium.ingest.matching.journal import (
     RecordFingerprint,
     StartedImport,
 )
+from consilium.ingest.matching.tables import SCHEMA
 from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
 from consilium.ledger.errors import Refused
+from tests.unit.ingest.journals import plaintext_in, rows_about
 
 ADA, BOB = PatientKey("ab" * 32), PatientKey("cd" * 32)
 ACCOUNT, OTHER = b"a" * 16, b"b" * 16
@@ -28,16 +30,11 @@ NORTHFIELD = read_traits(
 FILE, BUNDLE = b"f" * 32, b"u" * 16
 
 
-@pytest.fixture
-def path(tmp_path: Path) -> Path:
-    return tmp_path / "intake.sqlite"
-
-
-def test_an_account_is_one_persons_for_ever(path: Path) -> None:
-    IntakeJournal(path).require_same_person(ACCOUNT, ADA)
-    IntakeJournal(path).require_same_person(ACCOUNT, BOB)
-    IntakeJournal(path).note_known(KnownPerson(ACCOUNT, ADA))
-    journal = IntakeJournal(path)
+def test_an_account_is_one_persons_for_ever(database) -> None:
+    IntakeJournal(database).require_same_person(ACCOUNT, ADA)
+    IntakeJournal(database).require_same_person(ACCOUNT, BOB)
+    IntakeJournal(database).note_known(KnownPerson(ACCOUNT, ADA))
+    journal = IntakeJournal(database)
     journal.note_known(KnownPerson(ACCOUNT, ADA))
     journal.note_known(KnownPerson(OTHER, BOB))
     with pytest.raises(Refused, match=r"bundle\.another_patient"):
@@ -47,111 +44,109 @@ def test_an_account_is_one_persons_for_ever(path: Path) -> None:
     journal.require_same_person(ACCOUNT, ADA)
 
 
-def test_a_file_is_known_again_and_whether_its_import_was_done(path: Path) -> None:
-    assert IntakeJournal(path).imports(FILE) == []
-    IntakeJournal(path).begin(FILE, ACCOUNT, BUNDLE)
-    assert IntakeJournal(path).imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, done=False)]
-    IntakeJournal(path).finish(BUNDLE)
-    IntakeJournal(path).begin(FILE, ACCOUNT, OTHER)
-    assert sorted(IntakeJournal(path).imports(FILE)) == sorted(
+def test_a_file_is_known_again_and_whether_its_import_was_done(database) -> None:
+    assert IntakeJournal(database).imports(FILE) == []
+    IntakeJournal(database).begin(FILE, ACCOUNT, BUNDLE)
+    assert IntakeJournal(database).imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, done=False)]
+    IntakeJournal(database).finish(BUNDLE)
+    IntakeJournal(database).begin(FILE, ACCOUNT, OTHER)
+    assert sorted(IntakeJournal(database).imports(FILE)) == sorted(
         [StartedImport(OTHER, ACCOUNT, done=False), StartedImport(BUNDLE, ACCOUNT, done=True)]
     )
-    assert IntakeJournal(path).imports(b"g" * 32) == []
+    assert IntakeJournal(database).imports(b"g" * 32) == []
 
 
-def test_what_closes_a_bundle_is_kept_until_the_import_is_done(path: Path) -> None:
-    IntakeJournal(path).begin(FILE, ACCOUNT, BUNDLE)
-    IntakeJournal(path).close(BUNDLE, b"signed")
-    IntakeJournal(path).begin(FILE, ACCOUNT, OTHER)
-    assert {one.bundle: one.closing for one in IntakeJournal(path).imports(FILE)} == {
+def test_what_closes_a_bundle_is_kept_until_the_import_is_done(database) -> None:
+    IntakeJournal(database).begin(FILE, ACCOUNT, BUNDLE)
+    IntakeJournal(database).close(BUNDLE, b"signed")
+    IntakeJournal(database).begin(FILE, ACCOUNT, OTHER)
+    assert {one.bundle: one.closing for one in IntakeJournal(database).imports(FILE)} == {
         BUNDLE: b"signed",
         OTHER: None,
     }
-    IntakeJournal(path).finish(BUNDLE)
-    assert [one.closing for one in IntakeJournal(path).imports(FILE)] == [None, None]
+    IntakeJournal(database).finish(BUNDLE)
+    assert [one.closing for one in IntakeJournal(database).imports(FILE)] == [None, None]
 
 
-def test_what_is_forgotten_leaves_the_file(path: Path) -> None:
-    journal = IntakeJournal(path)
-    for account, person, file in ((ACCOUNT, ADA, FILE), (OTHER, BOB, b"g" * 32)):
-        journal.note_known(KnownPerson(account, person))
-        for number in range(40):  # many pages
-            journal.begin(file, account, account[:1] + bytes(14) + bytes((number,)))
-    journal.close(b"a" + bytes(15), b"what Ada signed" * 300)
-    recorded = RecordFingerprint(b"a record's own id", b"mark of its name", b"mark of the text", b"", 0, b"")
-    journal.note_recorded(
-        ACCOUNT, ACCOUNT[:1] + bytes(15), [recorded], {recorded.record: b"what was before it"}
-    )
-    needles = [ADA.encode(), ACCOUNT, FILE, b"what Ada signed", *recorded[:3], b"what was before it"]
-    assert all(needle in path.read_bytes() for needle in needles)
-    assert (journal.person(ACCOUNT), journal.person(OTHER)) == (ADA, BOB)
-
-    assert journal.forget(ACCOUNT) == 40
-    assert [one.name for one in path.parent.iterdir()] == [path.name]
-    raw = path.read_bytes()
-    assert not [needle for needle in needles if needle in raw]
-    assert journal.person(ACCOUNT) is None
-    assert journal.imports(FILE) == []
-    assert (journal.person(OTHER), len(journal.imports(b"g" * 32))) == (BOB, 40)
-    assert journal.forget(ACCOUNT) == 0
-    journal.note_known(KnownPerson(ACCOUNT, BOB))  # the same id for another one: nobody remembers
+def fingerprint(record: bytes) -> RecordFingerprint:
+    return RecordFingerprint(record, b"mark of its name", b"mark of the text", b"", 0, b"")
 
 
-def test_only_its_owner_may_read_it(path: Path) -> None:
-    IntakeJournal(path).note_known(KnownPerson(ACCOUNT, ADA))
-    assert path.stat().st_mode & 0o777 == 0o600
+def test_fingerprints_and_corrections_count_in_order_once_their_import_has_finished(database) -> None:
+    journal, records = IntakeJournal(database), [bytes([one]) * 16 for one in (9, 3, 7)]
+    for bundle, some in ((BUNDLE, records[:2]), (OTHER, records[2:])):
+        journal.begin(FILE, ACCOUNT, bundle)
+        journal.note_recorded(
+            ACCOUNT, bundle, map(fingerprint, some), {one: one[:1] + bytes(15) for one in some}
+        )
+    assert (journal.recorded(ACCOUNT), journal.corrections(ACCOUNT)) == ([], {})
+    journal.finish(OTHER)
+    journal.finish(BUNDLE)
+    assert journal.recorded(ACCOUNT) == list(map(fingerprint, records))
+    journal.corrected(records[1])
+    assert list(journal.corrections(ACCOUNT).items()) == [(one, one[:1] + bytes(15)) for one in records[::2]]
 
 
-def test_what_is_no_journal_is_refused(path: Path) -> None:
+def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(database) -> None:
+    journal = IntakeJournal(database)
+    number = RecordNumber(BOB, "a system's mark")
+    confirmed = Confirmation(FILE, "Patient.name", "the reason that somebody typed", 12)
+    journal.note_known(KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD), confirmed)
+    journal.note_known(KnownPerson(ACCOUNT, ADA, (number,), None))
+    journal.note_known(KnownPerson(OTHER, PatientKey("ef" * 32)))
+    journal.begin(FILE, ACCOUNT, BUNDLE)
+    journal.begin(b"g" * 32, OTHER, b"v" * 16)
+    journal.close(BUNDLE, b"what Ada signed")
+    journal.mark(ACCOUNT, [b"m" * 16])
+    recorded = fingerprint(b"a record's own id")
+    journal.note_recorded(ACCOUNT, BUNDLE, [recorded], {recorded.record: b"what was before it"})
+    assert journal.known(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
+    assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.known(ACCOUNT)]
+    assert (journal.confirmations(ACCOUNT), journal.marks(ACCOUNT)) == ([confirmed], {b"m" * 16})
+
+    personal = [ADA.encode(), BOB.encode(), ACCOUNT, FILE, BUNDLE, b"what Ada signed", *recorded[:3]]
+    personal += [
+        NORTHFIELD.salt,
+        *NORTHFIELD.born,
+        b"a system's mark",
+        b"somebody typed",
+        b"what was before it",
+    ]
+    assert plaintext_in(database, personal) == []
+    assert rows_about(database, ACCOUNT) == {table.name for table in SCHEMA.tables}
+
+    database.erase(ACCOUNT, plugins.schemas())
+    assert rows_about(database, ACCOUNT) == set()
+    assert (journal.known(ACCOUNT), journal.known_by(BOB), journal.imports(FILE)) == (None, [], [])
+    assert (journal.person(OTHER), journal.count_imports(OTHER)) == ("ef" * 32, 1)
+    with pytest.raises(Refused, match=r"database\.erased"):
+        journal.close(BUNDLE, b"signed during the erasure")
+
+
+def test_a_damaged_journal_of_an_earlier_release_is_refused_and_kept(database) -> None:
+    path = database.folder / "intake.sqlite"
     path.write_bytes(b"this is no database" * 100)
-    with pytest.raises(Refused, match=r"records\.journal_unusable"):
-        IntakeJournal(path).imports(FILE)
-    with pytest.raises(Refused, match=r"records\.journal_unusable"):
-        IntakeJournal(path.parent / "nowhere" / "j").imports(FILE)
+    with pytest.raises(Refused, match=r"database\.not_migrated"):
+        IntakeJournal(database)
+    assert path.read_bytes() == b"this is no database" * 100
 
 
-def test_what_the_released_program_wrote_stays_and_it_can_read_on(path: Path) -> None:
+def test_the_journal_of_the_first_release_is_imported(database) -> None:
     """The tables and statements are those of commit 499cb9f."""
     tables = """
-    CREATE TABLE account (identity BLOB PRIMARY KEY, person TEXT NOT NULL) STRICT;
-    CREATE TABLE import (
-        bundle BLOB PRIMARY KEY, file BLOB NOT NULL, identity BLOB NOT NULL, done INTEGER NOT NULL
-    ) STRICT;
-    CREATE TABLE closing (bundle BLOB PRIMARY KEY, raw BLOB NOT NULL) STRICT;
+    CREATE TABLE account (identity BLOB PRIMARY KEY, person TEXT NOT NULL);
+    CREATE TABLE import (bundle BLOB PRIMARY KEY, file BLOB NOT NULL, identity BLOB NOT NULL, done INTEGER NOT NULL);
+    CREATE TABLE closing (bundle BLOB PRIMARY KEY, raw BLOB NOT NULL);
     CREATE INDEX import_file ON import (file);
     """
+    path = database.folder / "intake.sqlite"
     with contextlib.closing(sqlite3.connect(path)) as old, old:
         old.executescript(tables)
         old.execute("INSERT INTO account VALUES (?, ?)", (ACCOUNT, ADA))
         old.execute("INSERT INTO import VALUES (?, ?, ?, 0)", (BUNDLE, FILE, ACCOUNT))
         old.execute("INSERT INTO closing VALUES (?, ?)", (BUNDLE, b"signed"))
-    journal = IntakeJournal(path)
-    assert journal.known(ACCOUNT) == KnownPerson(ACCOUNT, ADA)
-    assert journal.known_by(ADA) == [KnownPerson(ACCOUNT, ADA)]
+    journal = IntakeJournal(database)
+    assert journal.known_by(ADA) == [journal.known(ACCOUNT)] == [KnownPerson(ACCOUNT, ADA)]
     assert journal.imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, done=False, closing=b"signed")]
-    journal.note_known(KnownPerson(ACCOUNT, ADA, (RecordNumber(BOB, "here"),), NORTHFIELD))
-    with contextlib.closing(sqlite3.connect(path)) as old, old:
-        assert old.execute("SELECT person FROM account WHERE identity = ?", (ACCOUNT,)).fetchone() == (ADA,)
-        old.execute("INSERT OR IGNORE INTO account VALUES (?, ?)", (OTHER, BOB))
-        old.execute("INSERT INTO import VALUES (?, ?, ?, 0)", (b"v" * 16, FILE, OTHER))
-    assert {one.identity for one in journal.known_by(BOB)} == {ACCOUNT, OTHER}
-
-
-def test_what_is_known_of_a_person_is_kept_blinded_and_forgotten(path: Path) -> None:
-    journal = IntakeJournal(path)
-    number = RecordNumber(BOB, "a system's mark")
-    confirmed = Confirmation(FILE, "Patient.name", "the reason that somebody typed", 12)
-    journal.note_known(KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD), confirmed)
-    journal.note_known(KnownPerson(ACCOUNT, ADA, (number,), None))
-    assert journal.known(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
-    assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.known(ACCOUNT)]
-    assert journal.confirmations(ACCOUNT) == [confirmed]
-    with pytest.raises(Refused, match=r"bundle\.another_patient"):
-        journal.note_known(KnownPerson(ACCOUNT, BOB))
-    raw = path.read_bytes()
-    assert not [value for value in (b"Northfield", b"northfield", b"1951", b"female") if value in raw]
-    needles = [BOB.encode(), NORTHFIELD.salt, b"a system's mark", b"somebody typed", ACCOUNT]
-    assert all(needle in raw for needle in needles)
-    journal.forget(ACCOUNT)
-    assert not [needle for needle in needles if needle in path.read_bytes()]
-    assert (journal.known(ACCOUNT), journal.known_by(BOB), journal.confirmations(ACCOUNT)) == (None, [], [])
+    assert not path.exists()
+    assert plaintext_in(database, [ADA.encode(), ACCOUNT, FILE]) == []

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import json
 import sqlite3
@@ -15,16 +14,17 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from consilium.ingest.intake import BundleFile
-from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import (
     REASON_CHARS_MAX,
     MatchedPatient,
     OperatorChoice,
     PatientMatcher,
 )
+from consilium.ingest.matching.tables import SCHEMA
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey, released_key, says_who
 from consilium.ledger.errors import Refused
+from tests.unit.ingest.journals import journal_at
 
 MRN = "https://hospital.example/mrn"
 SSN = "http://hl7.org/fhir/sid/us-ssn"
@@ -66,7 +66,7 @@ class Hospital:
     """A folder of wallets in memory, and a journal. Each import is a run of its own, unless files come together."""
 
     def __init__(self, folder: Path) -> None:
-        self.journal = IntakeJournal(folder / "intake.sqlite")
+        self.journal = journal_at(folder / "intake.sqlite")
         self.wallets: dict[PatientKey, bytes] = {}
         self.systems: tuple[str, ...] = ()
 
@@ -110,9 +110,9 @@ class Hospital:
             assert value not in refusal.value.detail.lower()
         return refusal.value.detail
 
-    def _rows(self) -> list[str]:
-        with contextlib.closing(sqlite3.connect(self.journal._path)) as journal:
-            return [line for line in journal.iterdump() if line.startswith("INSERT")]
+    def _rows(self) -> list[list[object]]:
+        with self.journal.database.read() as transaction:
+            return [list(transaction.execute(table.select())) for table in SCHEMA.tables]
 
 
 @pytest.fixture
@@ -270,7 +270,7 @@ def test_a_wallet_that_is_elsewhere_opens_no_second_account(hospital: Hospital) 
 
 def test_a_wallet_in_the_folder_is_found_without_the_journal(hospital: Hospital, tmp_path: Path) -> None:
     ada = hospital.account(chart(ADA, number("A-1001")))
-    hospital.journal = IntakeJournal(tmp_path / "another")
+    hospital.journal = journal_at(tmp_path / "another")
     assert hospital.account(chart(ADA, number("a-1001"), note=1)) == ada
 
 
@@ -281,11 +281,13 @@ def _released(hospital: Hospital, file: BundleFile) -> bytes:
     """Import a file as 499cb9f did."""
     key = released_key(json.loads(file.bundle.patient.raw), file.bundle.patient.full_url)
     identity = hashlib.sha256(key.encode()).digest()[:16]
-    with sqlite3.connect(hospital.journal._path) as journal:
+    path = hospital.journal.database.folder / "intake.sqlite"
+    with sqlite3.connect(path) as journal:
         journal.executescript(RELEASED_TABLES)
         journal.execute("INSERT OR IGNORE INTO account VALUES (?, ?)", (identity, key))
         journal.execute("INSERT INTO import VALUES (?, ?, ?, 1)", (file.sha256[:16], file.sha256, identity))
     journal.close()
+    hospital.journal.database.prepare(SCHEMA, [path])
     hospital.wallets[key] = identity
     return identity
 

@@ -4,35 +4,37 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import itertools
 import json
-import sqlite3
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from consilium.appkit import plugins
 from consilium.client.operations.network.history import RecordLine, records_of
 from consilium.client.operations.records.erasure import erasures_of
 from consilium.config.loader import load_config, variable_of
-from consilium.gateway.app.identity_erasure import unlink
-from consilium.gateway.core.settings import FOLDER
+from consilium.database import Database, open_database
 from consilium.gateway.mllp import message_store as messages
-from consilium.gateway.mllp.handler import SOURCE as SOURCE_OF_MESSAGES
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
+from consilium.ingest.identity_erasure import destroy_mapping
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
 from consilium.ingest.queue import wiring
 from consilium.ingest.queue.api import AcceptedBatch, Change, IngestionBatch, QueuedBatchStatus
-from consilium.ingest.queue.database import INBOX_FILE
-from consilium.ingest.queue.erasure import clear_erased
+from consilium.ingest.queue.erasure import stop_ingestion
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
+from consilium.ingest.queue.leases import Leases
 from consilium.ingest.queue.pipeline import IngestionPipeline, background_recording
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.demographics import SALT_BYTES, read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
+from tests.databases import institution_config
+from tests.unit.ingest.journals import rows_about, rows_of
 
 SOURCE = "https://ehr.example/fhir"
 WITHIN_S = 90.0
@@ -72,6 +74,7 @@ class Hospital:
     care: MemoryNetwork
     folder: Path
     road: IngestionPipeline
+    database: Database
 
     async def settled(self, taken: AcceptedBatch) -> AcceptedBatch:
         async with asyncio.timeout(WITHIN_S):
@@ -97,22 +100,30 @@ Opened = Callable[[], Any]
 
 
 @pytest.fixture
-async def opened(tmp_path: Path) -> AsyncIterator[Opened]:
-    path = tmp_path / "consilium.toml"
-    path.write_text("")
+def database_setting() -> str:
+    """Select SQLite. A module that overrides this fixture with `database_url` runs on both engines."""
+    return ""
+
+
+@pytest.fixture
+async def opened(tmp_path: Path, database_setting: str) -> AsyncIterator[Opened]:
+    """Provide a function that opens a pipeline, as a new process would. On PostgreSQL, each gets its own folder."""
+    processes = itertools.count()
     async with empty_network() as care:
 
         @asynccontextmanager
         async def once(records: bool = True, **keys: Any) -> AsyncIterator[Hospital]:
+            folder = tmp_path / f"gateway-{next(processes)}" if database_setting else tmp_path
+            path = institution_config(folder, database_setting).folder / "consilium.toml"
             config = load_config(
                 path, {variable_of("intake", name): str(value) for name, value in keys.items()}
             )
-            config.data_dir.mkdir(exist_ok=True)
             async with AsyncExitStack() as stack:
-                road = await stack.enter_async_context(wiring.open_pipeline(config, care.north, ()))
+                database = stack.enter_context(open_database(config, care.north.wallet))
+                road = await wiring.open_pipeline(config, database, care.north, ())
                 if records:
                     await stack.enter_async_context(background_recording(road))
-                yield Hospital(care, tmp_path, road)
+                yield Hospital(care, folder, road, database)
 
         yield once
 
@@ -192,7 +203,7 @@ async def test_a_patient_of_whom_nothing_came_is_named(opened: Opened) -> None:
     async with opened(patients_folder="") as hospital:
         with pytest.raises(Refused, match=r"receiving\.unknown_patient"):
             await hospital.road.take(delivery(ADA))
-    assert not (hospital.folder / "patients").exists()
+        assert not rows_of(hospital.database)["wallets_wallets"]
 
 
 async def test_what_was_accepted_is_recorded_after_a_restart(opened: Opened) -> None:
@@ -278,7 +289,7 @@ async def test_of_an_erased_patient_nothing_waits_and_nothing_comes(opened: Open
     async with opened(records=False) as hospital:
         both = (Change("Observation/7", pulse(61)), Change("Observation/8", pulse(62, "8", "Patient/2")))
         waits = await hospital.road.take(delivery(*both))
-        clear_erased(hospital.folder, lambda one: one == kept.patient)
+        stop_ingestion(hospital.database, kept.patient)
         by_account = pulse(63, "9", f"Patient/{kept.patient.hex()}")
         for change in (
             Change("Observation/9", pulse(63, "9")),
@@ -295,8 +306,7 @@ async def test_of_an_erased_patient_nothing_waits_and_nothing_comes(opened: Open
             assert (settled.standing, settled.code) == (QueuedBatchStatus.REFUSED, "erasure.erased")
             await hospital.bring(Change("Observation/10", pulse(64, "10", "Patient/2")))
         assert len(await hospital.lines(waits.records[1])) == 3
-    with closing(sqlite3.connect(hospital.folder / INBOX_FILE)) as table:
-        assert table.execute("SELECT bytes FROM room").fetchone() == (0,)
+        assert [one.pending_bytes for one in rows_of(hospital.database)["queue_totals"]] == [0]
 
 
 async def test_who_is_unlinked_leaves_no_trace_and_does_not_come_back_alone(opened: Opened) -> None:
@@ -304,29 +314,24 @@ async def test_who_is_unlinked_leaves_no_trace_and_does_not_come_back_alone(open
         first = await hospital.bring(ADA, BOB, Change("Observation/7", pulse(61)))
         kept = await hospital.road.find(first.records[0] or b"")
         assert kept is not None
-        await hospital.bring(Change("Patient/1", patient(active=True)), source=SOURCE_OF_MESSAGES)
-        config = load_config(hospital.folder / "consilium.toml")
-        (config.data_dir / FOLDER).mkdir()
-        with closing(
-            messages.ActiveRecordStore(config.data_dir / FOLDER / messages.STANDING_FILE)
-        ) as standing:
-            for who in ("Patient/1", "Patient/2"):
-                standing.describe(who, read_traits({}, bytes(SALT_BYTES)))
-            done = unlink(config, hospital.care.north.wallet, kept.patient)
-            assert [standing.person(who) is None for who in ("Patient/1", "Patient/2")] == [True, False]
+        await hospital.bring(Change("Patient/1", patient(active=True)), source=messages.SOURCE)
+        standing = messages.ActiveRecordStore(hospital.database)
+        for who in ("Patient/1", "Patient/2"):
+            standing.describe(who, read_traits({}, bytes(SALT_BYTES)))
+        done = destroy_mapping(hospital.database, plugins.schemas(), kept.patient)
+        assert [standing.person(who) is None for who in ("Patient/1", "Patient/2")] == [True, False]
         assert done.person
         assert done.wallet is not None
         assert await hospital.road.standing(first.key) is None  # it was about her too
         assert await hospital.road.find(first.records[1] or b"") is not None
-        told = b"".join(path.read_bytes() for path in hospital.folder.glob("*.sqlite*"))
-        assert not [one for one in (kept.patient, first.records[0], first.records[2]) if (one or b"") in told]
+        assert rows_about(hospital.database, kept.patient) == set()
         assert (await hospital.bring(Change("Observation/7", None))).records == (None,)
         with pytest.raises(Refused, match=r"erasure\.erased"):
             await hospital.road.take(delivery(ADA))
         await hospital.care.admit_petra()  # somebody recorded her again
         numbers = says_who(json.loads(patient())).all
         again = KnownPerson(hospital.care.petra.identity, numbers[0].key, numbers)
-        IntakeJournal(hospital.folder / JOURNAL_FILE).note_known(again)
+        IntakeJournal(hospital.database).note_known(again)
         taken = await hospital.road.take(delivery(ADA))
         kept = await hospital.road.find(taken.records[0] or b"")
         assert kept is not None
@@ -381,29 +386,29 @@ async def test_a_full_inbox_refuses_and_keeps_nothing(opened: Opened) -> None:
 async def test_a_disk_that_is_full_for_a_while_ends_nothing(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    left = [Refused("receiving.full", "no room"), Refused("receiving.full", "no room")]
-    waiting = Inbox.waiting
+    left = [Refused("database.full", "no room"), Refused("database.unreachable", "no answer")]
+    waiting = Leases.available
 
-    def full(self: Inbox, *given: Any) -> list[bytes]:
+    def full(self: Leases, *given: Any) -> list[bytes]:
         if left:
             raise left.pop()
         return waiting(self, *given)
 
-    monkeypatch.setattr(Inbox, "waiting", full)
+    monkeypatch.setattr(Leases, "available", full)
     async with opened() as hospital:
         await hospital.bring(ADA)
     assert not left
 
 
-def test_what_was_refused_leaves_its_name_to_what_stands(tmp_path: Path) -> None:
+def test_what_was_refused_leaves_its_name_to_what_stands(database: Database) -> None:
     who, mark, ids = b"W" * 16, b"M" * 16, [bytes([number]) * 16 for number in (1, 2, 3)]
-    with closing(Inbox(tmp_path / INBOX_FILE, 1024)) as inbox:
-        for record in ids:
-            share, named = (who, b"sealed"), ReferenceMapping(mark, who, record)
-            inbox.keep([Row(record * 2, [record], [share], [QueuedPatient(who, b"sealed")], [named])])
-        first, *others = [number for number, _, _ in inbox.shares(who)]
-        again = b"S" * 16
-        inbox.arrived(who, [first], height=1, code="", same={ids[0]: again})
-        for number in others:
-            inbox.arrived(who, [number], height=0, code="records.not_yours", same={})
-        assert inbox.called([mark])[mark][1] == again
+    inbox = Inbox(database, 1024)
+    for record in ids:
+        share, named = (who, b"a part"), ReferenceMapping(mark, who, record)
+        inbox.keep([Row(record * 2, [record], [share], [QueuedPatient(who, b"a resource")], [named])])
+    first, *others = inbox.next_group(database.patient_ref(who)).numbers
+    again = b"S" * 16
+    inbox.arrived(who, [first], height=1, code="", same={ids[0]: again})
+    for number in others:
+        inbox.arrived(who, [number], height=0, code="records.not_yours", same={})
+    assert inbox.called([mark])[mark][1] == again

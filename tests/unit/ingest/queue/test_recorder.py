@@ -4,20 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from contextlib import closing
 
 import pytest
 
 from consilium.contracts.kernel.classes import HIV
 from consilium.ingest.matching.earlier_records import EarlierClasses
-from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue import pipeline
 from consilium.ingest.queue.api import Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.inbox import Inbox, Run
 from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.validation.conditions import Condition
 from consilium.ledger.errors import Refused
-from tests.unit.ingest.queue.test_pipeline import ADA, SOURCE, Ended, opened as opened, pulse
+from tests.unit.ingest.queue.test_pipeline import (
+    ADA,
+    SOURCE,
+    Ended,
+    database_setting as database_setting,
+    opened as opened,
+    pulse,
+)
 
 pytestmark = pytest.mark.integration
 
@@ -193,7 +199,7 @@ async def test_nothing_is_recorded_before_what_another_process_recorded_is_certi
         assert await chart(hospital, last, first) == (3, 2)
 
 
-async def test_the_classes_of_a_run_that_was_cut_off_are_known_to_later_ones(opened, monkeypatch, tmp_path):
+async def test_the_classes_of_a_run_that_was_cut_off_are_known_to_later_ones(opened, monkeypatch):
     label = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
     async with opened() as hospital:
         first = await hospital.bring(ADA)
@@ -203,20 +209,21 @@ async def test_the_classes_of_a_run_that_was_cut_off_are_known_to_later_ones(ope
     async with opened() as hospital:
         assert await chart(hospital, last, first) == (2, 2)
         patient = (await hospital.road.find(first.records[0])).patient
-        earlier = EarlierClasses(IntakeJournal(tmp_path / JOURNAL_FILE), hospital.care.north.wallet)
+        earlier = EarlierClasses(IntakeJournal(hospital.database), hospital.care.north.wallet)
         assert earlier.known(patient, ["Observation/7"]) == {"Observation/7": (HIV,)}
 
 
-def test_no_run_is_noted_for_somebody_of_whom_nothing_waits(tmp_path):
+def test_no_run_is_noted_for_somebody_of_whom_nothing_waits(database):
     """They were erased while it was prepared."""
-    with closing(Inbox(tmp_path / "inbox", 1_000)) as inbox:
+    inbox = Inbox(database, 1_000)
+    with pytest.raises(Refused, match=r"receiving\.taken_over"):
         inbox.note_run(bytes(16), bytes(32), Run({bytes(16): bytes([1]) * 16}, is_done=True))
-        assert inbox.noted_run(bytes(32)) == Run({}, is_done=False)
+    assert inbox.noted_run(bytes(32)) == Run({}, is_done=False)
 
 
 @pytest.mark.parametrize("step", ["note_run", "arrived"])
 async def test_a_disk_that_is_full_for_a_moment_refuses_nothing_that_was_accepted(opened, monkeypatch, step):
-    faults, real = [Refused("receiving.full", "no room")], getattr(Inbox, step)
+    faults, real = [Refused("database.full", "no room")], getattr(Inbox, step)
 
     def full(*arguments, **options):
         if faults:

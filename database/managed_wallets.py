@@ -1,0 +1,208 @@
+"""The wallets that an institution manages for its patients, each encrypted under its patient's key.
+
+A wallet needs no passphrase of its own, so opening it costs no Argon2 run. There are two exceptions. A wallet that an
+operator protected with a private passphrase keeps that protection. A wallet file of an earlier release is stored as it
+was, with its folder's passphrase, and is converted when it is first opened.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple, TypeAlias
+
+import sqlalchemy as sa
+
+from consilium.client.wallet import Wallet
+from consilium.database.connection import Database
+from consilium.database.keys import PatientRef
+from consilium.database.schema import StoreSchema, patient_column
+from consilium.database.transaction import DatabaseTransaction
+from consilium.database.wallet_folder import KEY_DIGITS, wallet_name
+from consilium.ledger.errors import Refused
+
+PREFIX_DIGITS: Final = 4
+"""The length of the shortest abbreviation of an account id."""
+
+Fence: TypeAlias = Callable[[DatabaseTransaction, PatientRef], None]
+"""A check inside a write transaction, which raises an exception if the caller may no longer write for a patient."""
+Passphrase: TypeAlias = Callable[[], str]
+"""Returns the operator's passphrase. It is called only for a wallet that has one."""
+
+SCHEMA: Final = StoreSchema(
+    "wallets", legacy="consilium.ingest.matching.legacy_wallets", after=("consilium.ingest.matching.tables",)
+)
+WALLETS: Final = SCHEMA.table(
+    "wallets",
+    patient_column(primary_key=True),
+    sa.Column("person", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("prefix", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("wallet", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+_BY_PATIENT, _BY_PERSON, _BY_PREFIX = (
+    sa.select(WALLETS.c.wallet).where(column == sa.bindparam("value"))
+    for column in (WALLETS.c.patient, WALLETS.c.person, WALLETS.c.prefix)
+)
+
+
+class StoredWallet(NamedTuple):
+    """A managed wallet, with its account id and the first digits of its patient key.
+
+    `contents` is the result of `Wallet.encoded`, or of `Wallet.sealed` if `is_sealed` is set. `folder_passphrase` may
+    open a sealed wallet.
+    """
+
+    identity: bytes
+    digits: str
+    contents: bytes
+    is_sealed: bool = False
+    folder_passphrase: str = ""
+
+    def __repr__(self) -> str:
+        return f"StoredWallet({self.name})"
+
+    @classmethod
+    def of(cls, wallet: Wallet, key: str, passphrase: str | None = None) -> StoredWallet:
+        """Prepare a wallet for storage under a patient key, optionally protected by an operator's passphrase."""
+        contents = wallet.encoded() if passphrase is None else wallet.sealed(passphrase)
+        return cls(wallet.identity, key[:KEY_DIGITS], contents, passphrase is not None)
+
+    @property
+    def name(self) -> str:
+        """The wallet's name in the institution's wallet folder."""
+        return wallet_name(self.identity, self.digits)
+
+    def open(self, passphrase: Passphrase) -> tuple[Wallet, str | None]:
+        """Return the wallet, and the operator's passphrase if it needs one. Raises Refused `wallet.*`."""
+        if not self.is_sealed:
+            return Wallet.decoded(self.contents), None
+        try:
+            if self.folder_passphrase:
+                try:
+                    return Wallet.opened(self.contents, self.folder_passphrase), None
+                except Refused as refusal:
+                    if refusal.code != "wallet.wrong_passphrase":
+                        raise
+            secret = passphrase()
+            return Wallet.opened(self.contents, secret), secret
+        except Refused as refusal:
+            raise Refused(refusal.code, f"{self.name}: {refusal.detail or refusal.entry.cause}") from None
+
+
+class ManagedWallets:
+    """The managed wallets in the institution's database. Methods block and raise Refused `database.*`.
+
+    The constructor prepares the store, unless `is_prepared` is set.
+    """
+
+    def __init__(self, database: Database, fence: Fence | None = None, *, is_prepared: bool = False) -> None:
+        if not is_prepared:
+            database.prepare(SCHEMA)
+        self.database = database
+        self._fence: Fence = fence or (lambda transaction, patient: None)
+
+    def of_account(self, identity: bytes) -> StoredWallet | None:
+        """Return an account's wallet, or None."""
+        return next(iter(self._find(_BY_PATIENT, self.database.patient_ref(identity))), None)
+
+    def of_person(self, key: str) -> StoredWallet | None:
+        """Return the wallet for a patient key, or None."""
+        return next(iter(self._find(_BY_PERSON, self._person(key))), None)
+
+    def starting_with(self, prefix: str) -> list[StoredWallet]:
+        """Return the wallets whose account id begins with at least PREFIX_DIGITS hexadecimal digits, in order."""
+        found = self._find(_BY_PREFIX, self._prefix(prefix))
+        return [one for one in found if one.identity.hex().startswith(prefix)]
+
+    def accounts(self) -> Iterator[bytes]:
+        """Yield the id of every managed account, in no particular order."""
+        with self.database.read() as transaction:
+            for page in transaction.pages(WALLETS):
+                transaction.load_keys([row.patient for row in page])
+                yield from (transaction.unpack(row.wallet, StoredWallet).identity for row in page)
+
+    def add(self, new: StoredWallet) -> StoredWallet:
+        """Store a new wallet, unless its patient key has one already. Return the wallet that the key now has."""
+        with self.database.write():
+            if (existing := self.of_person(new.digits)) is not None:
+                return existing
+            self.put(new)
+        return new
+
+    def put(self, stored: StoredWallet) -> None:
+        """Store a wallet, and replace any that its account has."""
+        with self.database.write() as transaction:
+            transaction.upsert(WALLETS, self.row(transaction, stored))
+
+    def row(self, transaction: DatabaseTransaction, stored: StoredWallet) -> dict[str, bytes]:
+        """Return the table row for a wallet."""
+        patient = self.database.patient_ref(stored.identity)
+        return {
+            "patient": patient,
+            "person": self._person(stored.digits),
+            "prefix": self._prefix(stored.identity.hex()),
+            "wallet": transaction.pack(patient, stored),
+        }
+
+    def open(self, stored: StoredWallet, passphrase: Passphrase) -> Wallet:
+        """Open a wallet, and convert it if its folder's passphrase opened it. Raises Refused `wallet.*`."""
+        wallet, secret = stored.open(passphrase)
+        if stored.is_sealed and secret is None:
+            self._replace(stored, _holding(stored, wallet, None))
+        return wallet
+
+    def save_change(self, identity: bytes, before: Wallet, after: Wallet, passphrase: Passphrase) -> None:
+        """Merge the changes from `before` to `after` into an account's wallet, preserving other processes' changes.
+
+        Raises:
+            Refused: `wallet.missing` if the patient was erased, and as `Wallet.with_change`.
+        """
+        self._rewrite(
+            identity, passphrase, lambda wallet, secret: (wallet.with_change(before, after), secret)
+        )
+
+    def change_passphrase(self, identity: bytes, old: Passphrase, new: str) -> None:
+        """Protect an account's wallet with an operator's new passphrase. Raises Refused `wallet.*`."""
+        try:
+            self._rewrite(identity, old, lambda wallet, secret: (wallet, new))
+        except Refused as refusal:
+            if refusal.code != "wallet.wrong_passphrase":
+                raise
+            self._rewrite(
+                identity, lambda: new, lambda wallet, secret: (wallet, new)
+            )  # It is a repeated command.
+
+    def _rewrite(
+        self,
+        identity: bytes,
+        passphrase: Passphrase,
+        change: Callable[[Wallet, str | None], tuple[Wallet, str | None]],
+    ) -> None:
+        # Argon2 runs outside the transaction, so the write is repeated if another process was faster.
+        while (stored := self.of_account(identity)) is not None:
+            if self._replace(stored, _holding(stored, *change(*stored.open(passphrase)))):
+                return
+        raise Refused("wallet.missing", f"this institution has no wallet for account {identity.hex()}")
+
+    def _replace(self, old: StoredWallet, new: StoredWallet) -> bool:
+        with self.database.write() as transaction:
+            self._fence(transaction, self.database.patient_ref(old.identity))
+            if self.of_account(old.identity) != old:
+                return False
+            self.put(new)
+        return True
+
+    def _find(self, query: sa.Executable, value: bytes) -> list[StoredWallet]:
+        with self.database.read() as transaction:
+            rows = transaction.execute(query, {"value": value}).scalars().all()
+            return sorted(transaction.unpack(one, StoredWallet) for one in rows)
+
+    def _person(self, key: str) -> bytes:
+        return self.database.lookup("wallets.person", key[:KEY_DIGITS])
+
+    def _prefix(self, account: str) -> bytes:
+        return self.database.lookup("wallets.prefix", account[:PREFIX_DIGITS])
+
+
+def _holding(stored: StoredWallet, wallet: Wallet, passphrase: str | None) -> StoredWallet:
+    return StoredWallet.of(wallet, stored.digits, passphrase)._replace(identity=stored.identity)

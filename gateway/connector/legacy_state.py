@@ -1,0 +1,52 @@
+"""Import `data/following`, where release ef180154 kept a folder with an SQLite file for each source server."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Final
+
+from consilium.config.loader import Config
+from consilium.database import DatabaseTransaction, read_sqlite
+from consilium.gateway.connector.state_store import (
+    ROWS_PER_STATEMENT,
+    ResourceState,
+    SyncStateStore,
+    SyncStatus,
+    source_id,
+)
+from consilium.ledger.errors import Refused
+
+FOLDER: Final = "following"
+STATE_FILE: Final = "known.sqlite"
+
+
+def paths(config: Config) -> list[Path]:
+    """Return the folder of all servers' state."""
+    return [config.data_dir / FOLDER]
+
+
+def load(transaction: DatabaseTransaction, path: Path) -> None:
+    """Import each server's resources, pending batches and sync positions."""
+    database = transaction.database
+    for file in sorted(path.glob(f"*/{STATE_FILE}")):
+        store = SyncStateStore(database, source_id(database, file.parent.name))
+        with read_sqlite(file) as old:
+            if old.execute("SELECT 1 FROM sqlite_master WHERE name = 'thing'").fetchone() is None:
+                continue  # The earlier release stopped while it created the file.
+            store.register()
+            try:
+                resources = old.execute("SELECT name, patient, mark, fate, times FROM thing")
+                while page := resources.fetchmany(ROWS_PER_STATEMENT):
+                    store.note(
+                        [
+                            ResourceState._make((*row[:3], SyncStatus(row["fate"]), row["times"]))
+                            for row in page
+                        ]
+                    )
+                for delivery, names in old.execute("SELECT delivery, names FROM handed"):
+                    store.track(delivery, json.loads(names))
+                for what, value in old.execute("SELECT what, value FROM said"):
+                    store.say(what, json.loads(value))
+            except ValueError as error:
+                raise Refused("following.unusable", f"{file}: {error}") from None

@@ -1,0 +1,34 @@
+"""The tables of the HL7 v2 message store. References and topics are keyed hashes of HL7 identifiers."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema(
+    "messages", legacy="consilium.gateway.mllp.legacy_messages", after=("consilium.ingest.queue.tables",)
+)
+ACTIVE: Final = SCHEMA.table(
+    "active",
+    sa.Column("topic", sa.LargeBinary, primary_key=True),
+    sa.Column("mark", sa.LargeBinary, primary_key=True, index=True),
+    patient_column(nullable=True),
+    sa.Column("pending_batch", sa.LargeBinary, index=True),
+    sa.Column("reference", sa.LargeBinary, nullable=False),
+)
+"""The active records of each topic. A row gets its patient once the ingestion queue has accepted its batch."""
+RETRACTING: Final = SCHEMA.table(
+    "retracting",
+    sa.Column("batch", sa.LargeBinary, primary_key=True),
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+)
+RETRACTED: Final = SCHEMA.table("retracted", sa.Column("mark", sa.LargeBinary, primary_key=True))
+DEMOGRAPHICS: Final = SCHEMA.table(
+    "demographics",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    patient_column(nullable=True),
+    sa.Column("traits", sa.LargeBinary, nullable=False),
+)

@@ -1,0 +1,80 @@
+"""The importer's access to the managed wallets in the institution's database."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from consilium.client.wallet import Wallet, require_passphrase
+from consilium.contracts.people import identity
+from consilium.database import wallet_folder
+from consilium.database.managed_wallets import ManagedWallets, StoredWallet
+from consilium.ingest.validation.patient_identifiers import PatientKey
+from consilium.ledger.errors import Refused
+
+
+class ManagedAccounts:
+    """Implements `ingest.intake.Accounts` for one import. Methods block, and raise Refused `database.*`, `wallet.*`.
+
+    Args:
+        store: The managed wallets.
+        folder: The institution's wallet folder, under which commands find them.
+        passphrase: An operator's private passphrase, which also protects new wallets.
+        only: The account to use for every patient key.
+    """
+
+    def __init__(
+        self, store: ManagedWallets, folder: Path, passphrase: str | None = None, only: bytes | None = None
+    ) -> None:
+        self._store, self._folder, self._passphrase, self._only = store, folder, passphrase, only
+        self._opened: tuple[StoredWallet, Wallet] | None = None
+        """The wallet that was last returned or saved, from which `save` computes the changes."""
+
+    @classmethod
+    def open(cls, store: ManagedWallets, folder: Path, passphrase: str | None) -> ManagedAccounts:
+        """Open the accounts for `records import`. The folder's own passphrase counts as none."""
+        if passphrase is not None:
+            require_passphrase(passphrase, f"wallets in {folder}")
+        if store.database.config is not None:
+            wallet_folder.create_folder(store.database.config)
+        is_private = passphrase is not None and passphrase != wallet_folder.folder_passphrase(folder)
+        return cls(store, folder, passphrase if is_private else None)
+
+    def patient(self, key: PatientKey) -> Wallet:
+        """Return the patient's wallet, and create it first if they have none."""
+        stored = self._find(key)
+        if stored is None:
+            if self._only is not None:
+                raise Refused("database.erased")
+            wallet = Wallet.create("patient", identity.PATIENT)
+            self._opened = StoredWallet.of(wallet, key, self._passphrase), wallet
+            stored = self._store.add(self._opened[0])
+        if self._opened is None or self._opened[0] != stored:
+            self._opened = stored, self._store.open(stored, self._ask)
+        return self._opened[1]
+
+    def known(self, key: PatientKey) -> bytes | None:
+        """Return the account of the patient's wallet, or None if they have none."""
+        if self._only is not None:
+            return self._only
+        stored = self._find(key)
+        return None if stored is None else stored.identity
+
+    def save(self, key: PatientKey, wallet: Wallet) -> None:
+        """Store the changes to the wallet that `patient` returned last."""
+        if self._opened is None:
+            raise RuntimeError("a wallet must be opened before it is saved")
+        stored, before = self._opened
+        self._store.save_change(stored.identity, before, wallet, self._ask)
+        self._opened = stored, wallet
+
+    def path(self, key: PatientKey) -> Path | None:
+        """Return the path under which commands find the wallet that `patient` returned last."""
+        return None if self._opened is None else self._folder / self._opened[0].name
+
+    def _find(self, key: PatientKey) -> StoredWallet | None:
+        return self._store.of_person(key) if self._only is None else self._store.of_account(self._only)
+
+    def _ask(self) -> str:
+        if self._passphrase is None:
+            raise Refused("wallet.wrong_passphrase", "an operator's private passphrase protects this wallet")
+        return self._passphrase

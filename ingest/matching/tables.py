@@ -1,0 +1,74 @@
+"""The import journal's tables. Values are encrypted under the patient's key, and lookup columns are keyed hashes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.database.suspensions import suspend
+
+ENROLMENT: Final = "enrolment"
+"""The suspension that keeps new patients from getting an account."""
+
+SCHEMA: Final = StoreSchema("intake", legacy="consilium.ingest.matching.legacy_journal")
+ACCOUNTS: Final = SCHEMA.table(
+    "accounts",
+    patient_column(primary_key=True),
+    sa.Column("person", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+NUMBERS: Final = SCHEMA.table(
+    "numbers",
+    sa.Column("number", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    journaled=True,
+)
+CONFIRMATIONS: Final = SCHEMA.table(
+    "confirmations",
+    patient_column(primary_key=True),
+    sa.Column("position", sa.BigInteger, primary_key=True),
+    sa.Column("confirmation", sa.LargeBinary, nullable=False),
+)
+CATEGORIES: Final = SCHEMA.table(
+    "categories",
+    patient_column(primary_key=True),
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+)
+IMPORTS: Final = SCHEMA.table(
+    "imports",
+    sa.Column("bundle", sa.LargeBinary, primary_key=True),
+    sa.Column("file", sa.LargeBinary, nullable=False, index=True),
+    patient_column(),
+    sa.Column("is_done", sa.Boolean, nullable=False),
+    sa.Column("ids", sa.LargeBinary, nullable=False),
+    sa.Column("closing", sa.LargeBinary),
+)
+FINGERPRINTS: Final = SCHEMA.table(
+    "fingerprints",
+    patient_column(primary_key=True),
+    sa.Column("position", sa.BigInteger, primary_key=True),
+    sa.Column("bundle", sa.LargeBinary, nullable=False),
+    sa.Column("fingerprints", sa.LargeBinary, nullable=False),
+)
+CORRECTIONS: Final = SCHEMA.table(
+    "corrections",
+    sa.Column("record", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("position", sa.BigInteger, nullable=False),
+    sa.Column("bundle", sa.LargeBinary, nullable=False),
+    sa.Column("ids", sa.LargeBinary, nullable=False),
+)
+
+
+@SCHEMA.after_restore
+def _suspend_enrolment(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
+    if has_journal:
+        return []
+    suspend(transaction, ENROLMENT)
+    return [
+        "The enrolment of new patients is suspended, because a patient who was enrolled after the backup would get "
+        "a second account. Link such patients to their accounts with `consilium records import --patient ID`, and "
+        "then run `consilium database confirm`."
+    ]

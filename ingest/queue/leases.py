@@ -1,0 +1,116 @@
+"""Leases that let exactly one process record each patient's pending batches.
+
+A process renews the leases of the patients that it is recording. If it dies, they expire and another process
+continues. Every write that leads to a ledger transaction checks the lease in the same database transaction, so a
+process that was only frozen cannot record anything twice, whatever the clocks say.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Collection
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.ingest.queue.tables import LEASES
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+
+LEASE_MS: Final = 10_000
+RENEW_EVERY_S: Final = 2.0
+HOLDER_BYTES: Final = 16
+
+_NOW, _HOLDER = sa.bindparam("now_ms", type_=sa.BigInteger), sa.bindparam("me", type_=sa.LargeBinary)
+_IS_AVAILABLE: Final = (LEASES.c.due_ms <= _NOW) & (
+    (LEASES.c.holder == _HOLDER) | (LEASES.c.until_ms <= _NOW)
+)
+_AVAILABLE: Final = (
+    sa.select(LEASES.c.patient)
+    .where(_IS_AVAILABLE)
+    .order_by(LEASES.c.due_ms, LEASES.c.number)
+    .limit(sa.bindparam("most"))
+)
+_LEASE: Final = LEASES.select().where(LEASES.c.patient == sa.bindparam("of"))
+_UPDATE: Final = LEASES.update().where(LEASES.c.patient == sa.bindparam("of"))
+_CLAIM: Final = _UPDATE.where(_IS_AVAILABLE)
+_UPDATE_OWN: Final = _UPDATE.where(LEASES.c.holder == _HOLDER)
+
+
+class Leases:
+    """One process's leases. Methods are thread-safe, block, and raise Refused `database.*`.
+
+    Attributes:
+        holder: The random id of this process.
+        is_recording: Whether this process records batches. If so, it gets the first lease on those that it accepts.
+    """
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self.holder = secrets.token_bytes(HOLDER_BYTES)
+        self.is_recording = False
+
+    def first_lease(self, patient: PatientRef, number: int) -> dict[str, object]:
+        """Return the row for a patient who had no pending part before the one with this number."""
+        until_ms = wall_ms() + LEASE_MS if self.is_recording else 0
+        return {
+            "patient": patient,
+            "due_ms": 0,
+            "number": number,
+            "holder": self.holder,
+            "until_ms": until_ms,
+        }
+
+    def available(self, busy: Collection[PatientRef], most: int) -> list[PatientRef]:
+        """Return the due patients who are neither `busy` nor leased to another process, longest waiting first."""
+        values = {"now_ms": wall_ms(), "me": self.holder, "most": most + len(busy)}
+        with self._database.read() as transaction:
+            return [one for one in transaction.execute(_AVAILABLE, values).scalars() if one not in busy][
+                :most
+            ]
+
+    def claim(self, patient: PatientRef) -> bool:
+        """Take a patient's lease. Return False if another process was faster or nothing is pending."""
+        with self._database.read() as transaction:
+            lease = transaction.execute(_LEASE, {"of": patient}).first()
+        if lease is not None and lease.holder == self.holder and lease.until_ms > wall_ms() + LEASE_MS // 2:
+            return True
+        with self._database.write() as transaction:
+            now_ms = wall_ms()
+            values = {
+                "now_ms": now_ms,
+                "me": self.holder,
+                "holder": self.holder,
+                "until_ms": now_ms + LEASE_MS,
+            }
+            return bool(transaction.execute(_CLAIM, {"of": patient, **values}).rowcount)
+
+    def require(self, transaction: DatabaseTransaction, patient: PatientRef) -> None:
+        """Raise Refused `receiving.taken_over` unless this process was the last to take the patient's lease."""
+        lease = transaction.execute(_LEASE, {"of": patient}).first()
+        if lease is None or lease.holder != self.holder:
+            raise Refused("receiving.taken_over")
+
+    def renew(self, patients: Collection[PatientRef]) -> None:
+        """Extend those of the patients' leases that this process holds."""
+        with self._database.write() as transaction:
+            values = {"me": self.holder, "until_ms": wall_ms() + LEASE_MS}
+            transaction.execute(_UPDATE_OWN, [{"of": one, **values} for one in patients])
+
+    def pass_on(self, transaction: DatabaseTransaction, patient: PatientRef, holder: bytes) -> None:
+        """Give a patient's lease to another process."""
+        transaction.execute(_UPDATE, {"of": patient, "holder": holder, "until_ms": wall_ms() + LEASE_MS})
+
+    def postpone(self, patient: PatientRef, until_ms: int) -> None:
+        """Postpone a patient's pending records until `until_ms`. Any process may then take the lease."""
+        with self._database.write() as transaction:
+            values = {"of": patient, "me": self.holder, "due_ms": until_ms, "until_ms": until_ms}
+            transaction.execute(_UPDATE_OWN, values)
+
+    def release_all(self) -> None:
+        """Give up this process's leases, so that others need not wait for them to expire."""
+        with self._database.write() as transaction:
+            transaction.execute(
+                LEASES.update().where(LEASES.c.holder == self.holder).values(holder=None, until_ms=0)
+            )

@@ -1,0 +1,130 @@
+"""The ingestion queue's tables. Values are encrypted under the patient's key, and lookup columns are keyed hashes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema(
+    "queue", legacy="consilium.ingest.queue.legacy_queue", after=("consilium.database.managed_wallets",)
+)
+BATCHES: Final = SCHEMA.table(
+    "batches",
+    sa.Column("key", sa.LargeBinary, primary_key=True),
+    patient_column(nullable=True),
+    sa.Column("ids", sa.LargeBinary, nullable=False),
+    sa.Column("waiting", sa.Integer, nullable=False),
+    sa.Column("height", sa.BigInteger, nullable=False),
+    sa.Column("code", sa.Text, nullable=False),
+    sa.Column("at_ms", sa.BigInteger, nullable=False, index=True),
+)
+"""Each batch's status, with its idempotency key and record ids. `patient` is set if it has exactly one."""
+MEMBERS: Final = SCHEMA.table(
+    "members",
+    sa.Column("batch", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+)
+"""The patients of the batches that have several."""
+PARTS: Final = SCHEMA.table(
+    "parts",
+    patient_column(primary_key=True),
+    sa.Column("number", sa.BigInteger, primary_key=True),
+    sa.Column("batch", sa.LargeBinary, nullable=False),
+    sa.Column("group_id", sa.LargeBinary),
+    sa.Column("session_at", sa.LargeBinary),
+    sa.Column("size", sa.BigInteger, nullable=False),
+    sa.Column("contents", sa.LargeBinary, nullable=False),
+)
+"""Each patient's pending parts of batches. `session_at` is the process that has the practitioner's session."""
+LEASES: Final = SCHEMA.table(
+    "leases",
+    patient_column(primary_key=True),
+    sa.Column("due_ms", sa.BigInteger, nullable=False),
+    sa.Column("number", sa.BigInteger, nullable=False),
+    sa.Column("holder", sa.LargeBinary),
+    sa.Column("until_ms", sa.BigInteger, nullable=False),
+    sa.Index("ix_queue_leases_due", "due_ms", "number"),
+)
+"""The patients with pending parts, and the process that may record them until `until_ms`."""
+RUNS: Final = SCHEMA.table(
+    "runs",
+    sa.Column("digest", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("run", sa.LargeBinary, nullable=False),
+)
+PEOPLE: Final = SCHEMA.table(
+    "people",
+    patient_column(primary_key=True),
+    sa.Column("person", sa.LargeBinary, nullable=False),
+    sa.Column("recorded_by", sa.LargeBinary),
+)
+NAMES: Final = SCHEMA.table(
+    "names",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("record", sa.LargeBinary, nullable=False),
+)
+"""The record that each source reference stands for."""
+RECORDS: Final = SCHEMA.table(
+    "records",
+    sa.Column("record", sa.LargeBinary, primary_key=True),
+    patient_column(),
+    sa.Column("batch", sa.LargeBinary, nullable=False),
+    sa.Column("ledger_id", sa.LargeBinary, nullable=False),
+    sa.Column("earlier", sa.LargeBinary),
+)
+"""The ledger id of each assigned record id, and the version that it replaced."""
+SCHEDULED_ERASURES: Final = SCHEMA.table(
+    "scheduled_erasures",
+    sa.Column("mark", sa.LargeBinary, primary_key=True),
+    sa.Column("erasure", sa.LargeBinary, nullable=False),
+    sa.Column("due_ms", sa.BigInteger, nullable=False, index=True),
+)
+ERASED_ACCOUNTS: Final = SCHEMA.table(
+    "erased_accounts",
+    sa.Column("account", sa.LargeBinary, primary_key=True),
+    sa.Column("report", sa.LargeBinary),
+    journaled=True,
+)
+"""The erased accounts. `report` says what was erased, until `erasure unlink` has shown it to the operator."""
+BLOCKED: Final = SCHEMA.table("blocked", sa.Column("mark", sa.LargeBinary, primary_key=True), journaled=True)
+"""The record numbers and source references of erased patients, which lead to no account."""
+TOTALS: Final = SCHEMA.table(
+    "totals",
+    sa.Column("one", sa.Integer, primary_key=True),
+    sa.Column("pending_bytes", sa.BigInteger, nullable=False),
+    sa.Column("last_number", sa.BigInteger, nullable=False),
+)
+
+# Without row ids, SQLite does not reveal which blocked hashes were inserted together with which account.
+for _table in (BLOCKED, ERASED_ACCOUNTS):
+    _table.dialect_options["sqlite"]["with_rowid"] = False
+
+
+@SCHEMA.before_erasure
+def _prepare_erasure(transaction: DatabaseTransaction, patient: bytes) -> None:
+    from consilium.ingest.queue.erasure import prepare_erasure
+
+    prepare_erasure(transaction, patient)
+
+
+@SCHEMA.after_restore
+def _recount(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
+    """End all leases, and correct the totals for the parts of erased patients, which a restore omits."""
+    transaction.execute(LEASES.update().values(holder=None, until_ms=0))
+    size = sa.select(sa.func.coalesce(sa.func.sum(PARTS.c.size), 0)).scalar_subquery()
+    transaction.execute(TOTALS.update().values(pending_bytes=size))
+    count = (
+        sa.select(sa.func.count())
+        .select_from(
+            MEMBERS.join(PARTS, (PARTS.c.patient == MEMBERS.c.patient) & (PARTS.c.batch == MEMBERS.c.batch))
+        )
+        .where(MEMBERS.c.batch == BATCHES.c.key)
+        .scalar_subquery()
+    )
+    shortened = BATCHES.update().where(BATCHES.c.patient.is_(None), BATCHES.c.waiting > count)
+    transaction.execute(shortened.values(waiting=count, code="erasure.erased"))
+    return []

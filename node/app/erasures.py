@@ -1,0 +1,37 @@
+"""Apply the ledger's erasures of whole patients to the institution's database."""
+
+from __future__ import annotations
+
+from consilium.appkit import plugins
+from consilium.contracts.kernel import keys
+from consilium.contracts.records.tombstones import ERASED_PATIENTS
+from consilium.database import Database
+from consilium.ingest import identity_erasure
+from consilium.ledger.state import StateReader
+from consilium.storage.chain import ChainStore
+
+
+def apply_erasure(database: Database, state: StateReader, institution: bytes, patient: bytes) -> None:
+    """Erase a patient from every store if the ledger has erased them, unless the institution's legal hold applies.
+
+    It is idempotent and blocks.
+
+    Raises:
+        Refused: `database.*`.
+    """
+    if (stones := ERASED_PATIENTS.get(state, patient)) is not None:
+        identity_erasure.apply_erasure(database, plugins.schemas(), institution, patient, stones)
+
+
+def reapply_erasures(database: Database, chain: ChainStore, institution: bytes) -> int:
+    """Apply every erasure in the chain's state again after a restore, and return the number of erased patients.
+
+    It is idempotent, blocks, and reads the whole state. The running node applies the erasures of later blocks.
+
+    Raises:
+        Refused: `database.*`.
+    """
+    patients = [key[1:] for _, key, _ in chain.state_rows() if key[:1] == keys.ERASED_PATIENT]
+    for patient in patients:
+        apply_erasure(database, chain.state, institution, patient)
+    return len(patients)

@@ -1,0 +1,132 @@
+"""The managed wallets in the database, their import from files, and the paths by which commands find them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from consilium.appkit import plugins
+from consilium.appkit.cli.inputs import open_wallet, open_wallet_to_change
+from consilium.appkit.cli.patient_lists import patients_in
+from consilium.client.crypto.sharing import make_compartment
+from consilium.client.wallet import KeptCompartment, Wallet, file as wallet_file, save
+from consilium.client.wallet.file import LOCAL_COST
+from consilium.config.layout import node_config, wallet_path
+from consilium.database import open_database
+from consilium.database.managed_wallets import ManagedWallets, StoredWallet
+from consilium.ingest.intake import FolderAccounts
+from consilium.ingest.managed_accounts import ManagedAccounts
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ledger.errors import Refused
+from consilium.runtime.files import create_secret, read_secret
+from consilium.runtime.hardening import INSTITUTION_VARIABLE
+from tests.unit.ingest.journals import plaintext_in
+
+ADA, BOB, CLEO = "ab" * 32, "cd" * 32, "ef" * 32
+PRIVATE = "an operator's own passphrase"
+
+
+@pytest.fixture
+def folder(database, monkeypatch):
+    """Return the institution's wallet folder, and let commands open the institution's wallet."""
+    monkeypatch.delenv("CONSILIUM_PASSPHRASE", raising=False)
+    monkeypatch.setenv(INSTITUTION_VARIABLE, "the institution's passphrase")
+    save(database.wallet, wallet_path(database.config), "the institution's passphrase", LOCAL_COST)
+    return database.folder / "patients"
+
+
+def with_secret(wallet, number):
+    return wallet.keeping(KeptCompartment(bytes([number]) * 16, 0, make_compartment(1, 1)))
+
+
+def test_commands_find_a_new_wallet_by_every_documented_path(database, folder, monkeypatch):
+    accounts = ManagedAccounts.open(ManagedWallets(database), folder, None)
+    ada = accounts.patient(ADA)
+    account = ada.identity.hex()
+    assert [one.name for one in folder.iterdir()] == ["passphrase"]
+    for path in (folder / account, folder / account[:4], accounts.path(ADA), folder / f"{ADA}.wallet"):
+        for passphrase_file in (None, folder / "passphrase"):
+            assert open_wallet(path, passphrase_file).root == ada.root
+    monkeypatch.chdir(folder)
+    assert open_wallet(Path(account), None).root == ada.root
+    assert patients_in(folder) == [ada.identity]
+    with pytest.raises(Refused, match=r"wallet\.missing"):
+        open_wallet(folder / ("0" * 32), None)
+    assert plaintext_in(database, [ada.root, ada.identity, ADA[:16].encode()]) == []
+
+    twin = ada.identity[:2] + bytes([ada.identity[2] ^ 0xFF]) + bytes(13)
+    ManagedWallets(database).add(StoredWallet.of(Wallet.create("").speaking_for(twin), BOB))
+    with pytest.raises(Refused, match=r"cli\.ambiguous"):
+        open_wallet(folder / account[:4], None)
+    assert open_wallet(folder / account[:5], None).root == ada.root
+
+
+def test_concurrent_changes_are_merged_and_an_erased_wallet_stays_erased(database, folder):
+    accounts = ManagedAccounts.open(ManagedWallets(database), folder, None)
+    ada = accounts.patient(ADA)
+    opened, save_change = open_wallet_to_change(folder / ada.identity.hex(), None)
+    save_change(opened, with_secret(opened, 1))
+    accounts.save(ADA, with_secret(ada, 2))
+    assert {one.compartment[0] for one in accounts.patient(ADA).compartments} == {1, 2}
+    database.erase(ada.identity, plugins.schemas())
+    with pytest.raises(Refused, match=r"wallet\.missing"):
+        save_change(opened, with_secret(opened, 3))
+
+
+def test_files_of_both_releases_are_imported_and_then_need_no_argon2(database, folder, tmp_path, monkeypatch):
+    files = FolderAccounts.open(folder, None)
+    ada, bob, cleo = (files.patient(key) for key in (ADA, BOB, CLEO))
+    old_name = files.path(ADA)
+    for key in (BOB, CLEO):  # Release 499cb9f named files so. The journal knows only one of the accounts.
+        files.path(key).rename(folder / f"{key}.wallet")
+    IntakeJournal(database).note_known(KnownPerson(bob.identity, BOB))
+    save(Wallet.create(""), folder / "my-own.wallet", PRIVATE, LOCAL_COST)
+    outside = FolderAccounts.open(tmp_path / "outside", None)
+    linked = outside.patient("12" * 32)
+    link = folder / outside.path("12" * 32).name
+    link.symlink_to(outside.path("12" * 32))
+
+    store = ManagedWallets(database)
+    assert {one.name for one in folder.iterdir()} == {"passphrase", "my-own.wallet", link.name}
+    assert outside.patient("12" * 32).root == linked.root
+    assert patients_in(folder) == sorted(one.identity for one in (ada, bob, cleo))
+    for path, wallet in (
+        (old_name, ada),
+        (folder / f"{BOB}.wallet", bob),
+        (folder / cleo.identity.hex(), cleo),
+    ):
+        assert open_wallet(path, folder / "passphrase").root == wallet.root
+
+    # A copy that an operator puts back adds its secrets, and removes none.
+    store.save_change(ada.identity, ada, with_secret(ada, 1), str)
+    save(with_secret(ada, 2), old_name, read_secret(folder / "passphrase"), LOCAL_COST)
+    assert len(open_wallet(old_name, None).compartments) == 2
+
+    monkeypatch.setattr(wallet_file, "_stretch", None)
+    assert [ManagedAccounts(store, folder).patient(key).root for key in (ADA, BOB)] == [ada.root, bob.root]
+
+
+def test_a_private_passphrase_keeps_protecting_a_wallet(database, folder, tmp_path):
+    folder.mkdir()
+    ada = FolderAccounts(folder, PRIVATE, LOCAL_COST).patient(ADA)
+    store, file = ManagedWallets(database), tmp_path / "words"
+    create_secret(file, PRIVATE)
+    bob = ManagedAccounts.open(store, folder, PRIVATE).patient(BOB)
+    for key, wallet in ((ADA, ada), (BOB, bob)):
+        assert open_wallet(folder / wallet.identity.hex(), file).root == wallet.root
+        with pytest.raises(Refused, match=r"wallet\.wrong_passphrase"):
+            ManagedAccounts(store, folder).patient(key)
+    store.change_passphrase(ada.identity, lambda: PRIVATE, "another passphrase")
+    assert ManagedAccounts(store, folder, "another passphrase").patient(ADA).root == ada.root
+
+
+def test_a_folder_that_is_configured_outside_the_node_leads_to_its_database(database, folder, tmp_path):
+    outside = tmp_path / "wallets"
+    ada = FolderAccounts.open(outside, None).patient(ADA)
+    with (database.folder / "consilium.toml").open("a") as config:
+        config.write(f'[intake]\npatients_folder = "{outside}"\n')
+    with open_database(node_config(database.folder), database.wallet) as reopened:
+        ManagedWallets(reopened)
+    assert not list(outside.glob("*.wallet"))
+    assert open_wallet(outside / ada.identity.hex(), None).root == ada.root

@@ -1,0 +1,59 @@
+"""The connector's sync state, on SQLite and on PostgreSQL."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.gateway.connector.state_store import ResourceState, SyncStateStore, SyncStatus
+from consilium.gateway.connector.status import statuses
+from consilium.ledger.errors import Refused
+from tests.databases import database_url as database_url
+from tests.unit.gateway.connector.conftest import allergy, patient
+from tests.unit.ingest.journals import plaintext_in
+
+BASE = "https://ehr.example/fhir"
+
+
+def paged(page):
+    found, after = [], ""
+    while some := page(after, 2):
+        found += [getattr(one, "name", one) for one in some]
+        after = found[-1]
+    return sorted(found)
+
+
+def test_pages_and_counts_cover_one_server_and_nothing_is_in_plaintext(database):
+    store, other = SyncStateStore.open(database, BASE), SyncStateStore.open(database, "https://other.example")
+    states = [ResourceState(f"Condition/{one.name}", "Patient/mrn-4711", b"v", one, 1) for one in SyncStatus]
+    store.note(states, b"batch")
+    other.note([ResourceState("Condition/HELD", "Patient/mrn-4711", b"w", SyncStatus.HELD, 0)])
+    store.say("export", f"{BASE}/status/secret")
+    store.meet(["Condition/TAKEN"])
+    other.meet(["Condition/HELD"])
+
+    assert store.find(["Condition/HELD", "Condition/absent"]) == {"Condition/HELD": states[1]}
+    unsettled = ["Condition/HELD", "Condition/LEAVING", "Condition/REFUSED"]
+    assert paged(store.unsettled) == paged(lambda *page: store.unmet_names("Condition", *page)) == unsettled
+    assert paged(lambda *page: store.of("Patient/mrn-4711", *page)) == [*unsettled, "Condition/TAKEN"]
+    assert (store.unmet("Condition"), store.counts()) == ((3, 4), dict.fromkeys(SyncStatus, 1))
+    store.meet_anew()
+    assert store.unmet("Condition") == (4, 4)
+    assert (store.said("export"), other.said("export")) == (f"{BASE}/status/secret", None)
+    assert (store.handed(b"", 5), other.handed(b"", 5)) == ([(b"batch", [one.name for one in states])], [])
+    assert plaintext_in(database, [b"mrn-4711", b"Condition", b"ehr.example"]) == []
+    store.decided([b"batch"])
+    assert store.handed(b"", 5) == []
+
+
+@pytest.mark.integration
+async def test_only_one_connector_follows_a_server(database, hospital, road, follow):
+    hospital.put(patient())
+    hospital.put(allergy("a"))
+    async with follow() as rounds:
+        assert await rounds.once() == 2
+        with pytest.raises(Refused, match=r"store\.locked"):
+            async with follow():
+                pass
+        assert [(one["runs"], one["resources"]) for one in statuses(database)] == [(True, {"taken": 2})]
+    async with follow() as rounds:
+        assert await rounds.once() == 0

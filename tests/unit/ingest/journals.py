@@ -1,0 +1,42 @@
+"""Import journals for tests whose subject is not the journal, and a search for plaintext in a database."""
+
+from __future__ import annotations
+
+from consilium.appkit import plugins
+from consilium.database import open_at
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.tables import SCHEMA
+
+
+def journal_at(path):
+    """Return the journal in an SQLite database of its own. The same path gives the same journal."""
+    return IntakeJournal(open_at(path, SCHEMA))
+
+
+def rows_of(database):
+    """Return the rows of every store by table name."""
+    schemas = plugins.schemas()
+    for schema in schemas:
+        database.prepare(schema)
+    with database.read() as transaction:
+        return {
+            table.name: transaction.execute(table.select()).all() for one in schemas for table in one.tables
+        }
+
+
+def rows_about(database, patient):
+    """Return the names of the tables that have a row about a patient."""
+    ref = database.patient_ref(patient)
+    return {name for name, rows in rows_of(database).items() if any(ref in tuple(row) for row in rows)}
+
+
+def plaintext_in(database, values):
+    """Return those of the values that are in any row of the database, or in any file or file name in its folder."""
+    cells = [cell for rows in rows_of(database).values() for row in rows for cell in row]
+    stored = [one if isinstance(one, bytes) else str(one).encode() for one in cells]
+    # Closing a descriptor of an open SQLite file would drop this process's locks on it.
+    database.backend.engine.dispose()
+    database.keys.backend.engine.dispose()
+    stored += [one.name.encode() + one.read_bytes() for one in database.folder.rglob("*") if one.is_file()]
+    everything = b"\0".join(stored)
+    return [one for one in values if one in everything or one.hex().encode() in everything]
