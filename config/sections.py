@@ -665,6 +665,10 @@ class FollowSection(Section, frozen=True):
         ),
     ] = "auto"
     every_s: Annotated[int, Meta(ge=1, le=86_400, description="How long to wait between polls.")] = 60
+    metrics_host: Annotated[Host, Meta(description="The address on which `/metrics` is served.")] = (
+        "127.0.0.1"
+    )
+    metrics_port: Annotated[Port, Meta(description="The port of `/metrics`. 0: metrics are not served.")] = 0
 
 
 class LoginSection(Section, frozen=True):

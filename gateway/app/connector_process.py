@@ -14,12 +14,14 @@ import structlog
 from consilium.client.operations.consent.preferences import preferences_of
 from consilium.client.session import Session
 from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar, end_task
+from consilium.gateway.connector.metrics import serving_metrics
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.wiring import open_connector
 from consilium.gateway.smart.clients import is_safe
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.crypto import Tag
+from consilium.runtime import tracing
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
 from consilium.runtime.signals import Deadline, heard
 from consilium.runtime.threads import ComponentExecutor, share_interpreter
@@ -71,6 +73,7 @@ async def _follow(
 ) -> int:
     config = beside.config
     async with AsyncExitStack() as stack:
+        await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-connector"))
         at_node = await stack.enter_async_context(connect_sidecar(beside))
         rounds = await stack.enter_async_context(
             open_connector(
@@ -88,6 +91,10 @@ async def _follow(
                 is_confirmed=is_confirmed,
             )
         )
+        if (port := config.follow.metrics_port) and not is_once:
+            await stack.enter_async_context(
+                serving_metrics(config.follow.metrics_host, port, rounds.status.report)
+            )
 
         async def once() -> int:
             changed = await rounds.once()

@@ -16,7 +16,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.process_metrics import add_process_metrics
 
-OUTCOMES: Final = {"taken": "imported", "taken_out": "retracted", "left_out": "skipped", "merged": "merged"}
+OUTCOMES: Final = {"taken": "imported", "taken_out": "retracted"}
 
 
 class _StatusCollector(Collector):
@@ -35,13 +35,14 @@ class _StatusCollector(Collector):
                 "Resource types that the last cycle could not read.",
                 len(status["types_left_out"]),
             ),
+            ("resources_skipped", "Recent resources that could not be imported.", len(status["left_out"])),
         ):
             yield GaugeMetricFamily(f"consilium_connector_{name}", text, value=value)
         changes = CounterMetricFamily(
             "consilium_connector_changes", "Changes, by outcome.", labels=["outcome"]
         )
         for key, outcome in OUTCOMES.items():
-            changes.add_metric([outcome], status.get(key, 0))
+            changes.add_metric([outcome], status[key])
         yield changes
 
 

@@ -46,16 +46,19 @@ class StatusWriter:
         self._said["types_left_out"] = {kind: str(refusal) for kind, refusal in left_out.items()}
         self._write()
 
-    def _write(self) -> None:
-        self._said |= {
+    def report(self) -> dict[str, Any]:
+        """Return the current status. This does not block."""
+        return self._said | {
             "trouble": self._trouble,
             "taken": self._told.taken,
             "taken_out": self._told.taken_out,
             "left_out": self._told.left_out,
             "merged": self._told.merged,
         }
+
+    def _write(self) -> None:
         try:
-            self._known.say(STATUS, self._said)
+            self._known.say(STATUS, self.report())
         except Refused as refusal:
             if refusal.code not in TRANSIENT:  # The connector must outlast an outage, which its log reports.
                 raise

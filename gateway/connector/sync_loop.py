@@ -53,6 +53,7 @@ class SyncLoop:
 
     def __init__(self, parts: SyncComponents) -> None:
         self._parts = parts
+        self.status = parts.status
         self._served: ServerCapabilities | None = None
         self._merged: set[str] = set()
         self._left_out: dict[str, Refused] = {}

@@ -28,6 +28,7 @@ from consilium.ingest.queue.recorder import QueueRecorder, RecordingProgress
 from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ledger.errors import Refused
+from consilium.runtime import tracing
 from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.threads import own_threads
@@ -112,6 +113,20 @@ class IngestionPipeline:
 
     async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
         """Validate a batch and store it durably. See `IngestionQueue.take`."""
+        with tracing.span("ingest.accept") as attributes:
+            attributes["consilium.changes"] = len(delivery.changes)
+            accepted = await self._take(delivery)
+        tracing.follow("ingest.commit", lambda: self._outcome(delivery.key))
+        return accepted
+
+    async def _outcome(self, key: bytes) -> tracing.Attributes:
+        """Wait until a batch is recorded or rejected, and return the attributes of its span."""
+        found = await self.settled(key)
+        if found is not None and found.code:
+            return {"error.type": found.code}
+        return {"consilium.height": found.height} if found is not None and found.height else {}
+
+    async def _take(self, delivery: IngestionBatch) -> AcceptedBatch:
         if delivery.recorder is not None:
             self._recorders.note(delivery.recorder)
         row = await asyncio.to_thread(self._sorting.sort_at_hand, delivery)

@@ -13,6 +13,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from consilium.appkit import plugins
 from consilium.client.operations.network.history import RecordLine, records_of
@@ -32,6 +35,7 @@ from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.demographics import SALT_BYTES, read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
+from consilium.runtime import tracing
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from tests.databases import institution_config
 from tests.unit.ingest.journals import rows_about, rows_of
@@ -133,6 +137,23 @@ async def test_a_new_patient_and_a_result_come_to_the_ledger(opened: Opened) -> 
         taken = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
         assert None not in taken.records
         assert {one.record for one in await hospital.lines(taken.records[0])} == set(taken.records)
+
+
+async def test_a_write_is_traced_until_its_block(opened: Opened, monkeypatch) -> None:
+    provider, exporter = TracerProvider(shutdown_on_exit=False), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(tracing, "_tracer", provider.get_tracer("test"))
+    async with opened() as hospital:
+        with tracing.span("request"):
+            taken = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
+        await asyncio.gather(*tracing._following)
+    spans = exporter.get_finished_spans()
+    assert {one.name: dict(one.attributes) for one in spans} == {
+        "request": {},
+        "ingest.accept": {"consilium.changes": 2},
+        "ingest.commit": {"consilium.height": taken.height},
+    }
+    assert len({one.context.trace_id for one in spans}) == 1
 
 
 async def test_what_comes_again_is_taken_once(opened: Opened) -> None:
